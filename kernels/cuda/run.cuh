@@ -25,6 +25,7 @@ RH_FN void begin_anew(Running& running) {
     with_type(slot.type_index, [&](auto tag) { bytes = slot_bytes_of<typename decltype(tag)::Actor>(); });
     u64* words = reinterpret_cast<u64*>(slot.state());
     for (u32 i = 0; i < (bytes - sizeof(Slot)) / 8; i++) words[i] = 0;
+    Worker::write_defaults(slot);
     slot.handled = 0;
     slot.faults = 0;
     running.gone = false;

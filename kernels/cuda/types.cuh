@@ -173,6 +173,13 @@ RH_FN void write_zeros(T& value) {
     for (u32 i = 0; i < sizeof(T); i++) reinterpret_cast<u8*>(&value)[i] = 0;
 }
 
+// Writes a word of a default to an address that is aligned for it.
+template <class T>
+RH_FN void put(u8* to, u64 word) {
+    const T value = (T)word;
+    __builtin_memcpy(to, &value, sizeof(T));
+}
+
 // `[value; N]`
 template <class T, u32 N>
 RH_FN Array<T, N> repeat(T value) {

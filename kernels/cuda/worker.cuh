@@ -544,8 +544,19 @@ struct Worker {
             made = worker.table().create(key, type_id, type_index, slot_bytes_of<typename decltype(tag)::Actor>(), worker.shared.actors,
                                 worker.shared.table_bytes);
         });
-        if (made != nullptr) count_actor(*made, 1);
+        if (made != nullptr) {
+            write_defaults(*made);
+            count_actor(*made, 1);
+        }
         return made;
+    }
+
+    // Turns a state of zeros into that of a new actor.
+    RH_FN_MEMBER void write_defaults(Slot& slot) {
+        with_type(slot.type_index, [&](auto tag) {
+            typedef typename decltype(tag)::Actor A;
+            if constexpr (A::has_defaults) A::write_defaults(reinterpret_cast<u8*>(slot.state()));
+        });
     }
 
     // Creates an actor for a message, if its tenant's quota allows that.

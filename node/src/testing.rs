@@ -47,7 +47,7 @@ use ringhold_actor::cause::{Causes, Site};
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, AsKey, FullKey};
 use ringhold_actor::message::Kind;
-use ringhold_actor::plain::{Plain, write_zeros};
+use ringhold_actor::plain::{Plain, write_initial};
 use ringhold_actor::rt::is_cancelled;
 use ringhold_actor::trial::{self, Delivery, Outcome, Sent};
 
@@ -82,7 +82,7 @@ struct Environment {
     events: Vec<Vec<u8>>,
 }
 
-/// Makes an actor that has had no message: its state is zero.
+/// Makes an actor that has had no message: its fields have their defaults, or are zero.
 ///
 /// # Panics
 /// If the key is not one of this type.
@@ -96,7 +96,7 @@ pub fn actor<A: Actor>(key: impl AsKey) -> Tested<A> {
         (ActorId::new(A::TYPE, full.key), Vec::new(), Vec::new(), Vec::new(), Vec::new());
     // SAFETY: both fields are written, each into its own place in the box.
     unsafe {
-        write_zeros(&raw mut (*at).state);
+        write_initial(&raw mut (*at).state);
         (&raw mut (*at).around).write(Environment {
             id,
             key,
@@ -226,7 +226,7 @@ impl<A: Actor> TestedActor<A> {
         }
         if stopped {
             // SAFETY: a reference is aligned and valid for writes.
-            unsafe { write_zeros(&mut self.state) };
+            unsafe { write_initial(&mut self.state) };
             self.around.handled = 0;
         }
         for sent in sends {

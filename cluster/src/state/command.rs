@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AboutDevice, AcceptedLoss, Activation, Cluster, ConsumerChange, DeviceNumber, Member, NewRevision, NodeNumber,
-    Quota, State, SwitchStep,
+    Quota, Retraction, State, SwitchStep,
 };
 
 /// A change of the state. The Raft log stores the position of each variant, and the encodings of its fields.
@@ -80,6 +80,8 @@ pub enum Command {
     Consumer(ConsumerChange),
     /// Records that an operator has accepted a loss.
     AcceptLoss(AcceptedLoss),
+    /// Makes the nodes of a switch start the previous text again.
+    Retract(Box<Retraction>),
 }
 
 /// A node's request for admission.

@@ -54,8 +54,8 @@ pub use devices::{AboutDevice, Device, REPLICAS_MAX};
 pub use losses::AcceptedLoss;
 pub use members::{Member, former_type, from_source, handler_code, source_text};
 pub use program::{
-    Activation, Deployment, NewRevision, NodeTypes, SwitchStep, apply_source, pack_lineage, sha256_of, source_id,
-    unpack_lineage,
+    Activation, Deployment, NewRevision, NodeTypes, Retraction, SwitchStep, apply_source, pack_lineage, sha256_of,
+    source_id, unpack_lineage,
 };
 pub use refused::{Layout, Refused};
 pub use ringhold_wire::numbers::{DeviceNumber, NodeNumber, Ranges, id_text, ranges};
@@ -181,6 +181,7 @@ impl State {
             Command::Consumer(change) => self.change_consumer(change),
             Command::AcceptLoss(loss) => Ok(self.accept_loss(loss)),
             Command::Activate(activation) => self.activate(*activation),
+            Command::Retract(retraction) => Ok(self.retract(*retraction)),
             Command::Switch { node, run, revision, step } => {
                 self.is_last_start(node, run)?;
                 if self.deployed_revision() == Some(revision) {

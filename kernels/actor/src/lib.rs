@@ -46,7 +46,7 @@ pub mod rt {
     pub use crate::handler::journal::Journal;
     pub use crate::id::{ActorId, Address, AsKey, FullKey, Key, KeyType, TypeId};
     pub use crate::log_line::LogLine;
-    pub use crate::plain::{Plain, write_zeros};
+    pub use crate::plain::{Plain, write_initial, write_zeros};
     pub use crate::text::Text;
     pub use crate::time::{Date, Duration, Timestamp};
     pub use crate::timer::{Timer, is_cancelled};

@@ -18,7 +18,7 @@ use crate::handler::random::Dice;
 use crate::id::{ActorId, TypeId, claim_key, fnv1a, reserved};
 use crate::message::{Header, payload_bytes_max, slot_bytes_for};
 use crate::outbox::{Outbox, RunFlags};
-use crate::plain::{Plain, write_zeros};
+use crate::plain::Plain;
 use crate::schema::Schema;
 use crate::schema::lineage::Lineage;
 use crate::tenant::Tenant;
@@ -76,9 +76,9 @@ pub struct ActorType {
     pub store: Store,
     #[doc(hidden)]
     pub load: Load,
-    /// Initializes a new actor's state, for types whose initial state is not zeroed memory.
+    /// The encoded state of a new actor, unless that is zeroed memory.
     #[doc(hidden)]
-    pub begin: Option<Begin>,
+    pub initial: Option<Arc<[u8]>>,
 }
 
 /// Returns the waiting askers in the fields of an encoded message or state.
@@ -115,13 +115,6 @@ pub type Store = unsafe extern "C-unwind" fn(state: *const u8, to: *mut u8);
 /// `state` is aligned and valid for writes of a state of the type; `bytes` has the type's `state_bytes`.
 #[doc(hidden)]
 pub type Load = unsafe extern "C-unwind" fn(bytes: *const u8, state: *mut u8) -> bool;
-
-/// Initializes the state to the value that zero bytes encode.
-///
-/// # Safety
-/// `state` is aligned and valid for writes of a state of the type.
-#[doc(hidden)]
-pub type Begin = unsafe fn(state: *mut u8);
 
 /// The result of running a message. It is one word, so that it is returned in a register. A fault has the layout of `Fault`
 /// in `kernels/cuda/types.cuh`.
@@ -189,7 +182,7 @@ impl ActorType {
             run: run::<A>,
             store: store::<A>,
             load: load::<A>,
-            begin: (!A::State::IS_ZEROED).then_some(begin::<A> as Begin),
+            initial: (!A::State::IS_ZEROED || schema.state.has_defaults()).then(|| schema.state.initial().into()),
             schema,
         }
     }
@@ -284,13 +277,6 @@ unsafe extern "C-unwind" fn load<A: Actor>(bytes: *const u8, state: *mut u8) -> 
         state.add(A::State::SIZE).copy_from(bytes.add(A::State::SIZE), A::KEY.bytes());
         A::State::read_into(bytes, state.cast())
     }
-}
-
-/// # Safety
-/// As [`Begin`] says.
-unsafe fn begin<A: Actor>(state: *mut u8) {
-    // SAFETY: the caller's.
-    unsafe { write_zeros::<A::State>(state.cast()) }
 }
 
 /// The actor types that a binary can run, in the order registered.
@@ -424,7 +410,14 @@ impl Registry {
     /// # Errors
     /// If the type conflicts with a registered one or exceeds a limit, or a former version cannot be converted. See [`Error`].
     pub fn register<A: Actor>(&mut self) -> Result<&mut Registry, Error> {
-        self.add(ActorType::of::<A>())
+        let new = ActorType::of::<A>();
+        // In a source file, such messages become dead letters instead, because a stored program must still load.
+        if let Some((version, (what, function))) =
+            new.formers.iter().find_map(|of| Some((of.version, of.incomplete_message()?)))
+        {
+            return Err(Error::Loses { name: new.schema.name, version, what, function });
+        }
+        self.add(new)
     }
 
     /// Adds an actor type of the grade `fast`: its replies do not wait for a disk, so a crash can undo them. A node's

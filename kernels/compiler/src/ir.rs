@@ -141,6 +141,8 @@ pub struct Field {
     pub vis: syn::Visibility,
     pub docs: Vec<syn::Attribute>,
     pub ty: Ty,
+    /// The encoded value of `#[default(..)]`, without the zeros at its end.
+    pub default: Option<Vec<u8>>,
 }
 
 #[derive(Clone)]

@@ -105,6 +105,25 @@ pub fn holds(module: &impl Types, ty: &Ty, is: &dyn Fn(&Ty) -> bool) -> bool {
     }
 }
 
+/// Returns whether a new actor's value of this type contains a default.
+pub fn has_defaults(module: &impl Types, ty: &Ty) -> bool {
+    match ty {
+        Ty::Array(item, _) => has_defaults(module, item),
+        _ => initial_fields(module, ty).iter().any(|field| field.default.is_some() || has_defaults(module, &field.ty)),
+    }
+}
+
+/// Returns the fields that a new actor's value has. A collection starts empty, and an enum as its first variant.
+pub fn initial_fields<'m>(module: &'m impl Types, ty: &Ty) -> &'m [Field] {
+    match ty {
+        Ty::Struct(id) if matches!(module.structure(*id).made, None | Some(BuiltinType::Tuple)) => {
+            &module.structure(*id).fields
+        }
+        Ty::Enum(id) => module.enumeration(*id).variants.first().map_or(&[], |first| &first.fields),
+        _ => &[],
+    }
+}
+
 pub fn struct_fields(module: &impl Types, id: usize) -> Fields {
     fields(module, &module.structure(id).fields)
 }

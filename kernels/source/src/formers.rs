@@ -20,17 +20,23 @@ const NEEDS_RUSTC: &str = "a conversion function needs a binary that is built wi
 pub struct Described {
     version: u32,
     is_retired: bool,
+    is_translated: bool,
     key: Option<KeyType>,
     types: [Option<(Type, Type)>; 3],
 }
 
 /// Returns the former versions of the type with this schema, the newest first.
 pub fn versions(schema: &Schema, formers: Vec<Described>) -> Vec<Version> {
-    let former = |Described { version, is_retired, key, types }| {
+    let is_translated = formers.iter().any(|former| former.is_translated);
+    let former = |Described { version, is_retired, key, types, .. }| {
         let former = Former::by_names(version, key, types);
         if is_retired { former.retired() } else { former }
     };
-    Version::all(schema, formers.into_iter().map(former).collect())
+    let mut versions = Version::all(schema, formers.into_iter().map(former).collect());
+    if is_translated {
+        versions.iter_mut().for_each(Version::set_translated);
+    }
+    versions
 }
 
 /// Checks and describes the former versions of an actor.
@@ -51,7 +57,8 @@ pub fn describe_all(actor: &Module, problems: &mut Problems) -> Vec<Described> {
             Some((old.clone(), std::mem::replace(&mut next[part], old)))
         });
         let (version, is_retired) = (former.version, former.is_retired);
-        formers.push(Described { version, is_retired, key: former.key.map(key_type), types });
+        let is_translated = !actor.renamed_causes.is_empty();
+        formers.push(Described { version, is_retired, is_translated, key: former.key.map(key_type), types });
     }
     formers
 }

@@ -129,8 +129,8 @@ impl CompiledType {
             run: unsafe { transmute::<*const u8, Run>(run) },
             store: unsafe { transmute::<*const u8, Store>(store) },
             load: unsafe { transmute::<*const u8, Load>(load) },
-            // States have the C layout, in which zeros are the initial value.
-            begin: None,
+            // States have the C layout, in which zeroed memory is a value.
+            initial: schema.state.has_defaults().then(|| schema.state.initial().into()),
             schema,
         }
     }

@@ -93,6 +93,7 @@ fn fields(module: &Module, fields: &[ir::Field], offsets: Vec<u64>) -> Vec<Field
         name: plain_name(&field.ident),
         offset: offset as u32,
         ty: describe(module, &field.ty),
+        default: field.default.clone(),
     };
     fields.iter().zip(offsets).map(field).collect()
 }

@@ -30,6 +30,7 @@ extern crate ringhold_actor as ringhold;
 mod actors;
 mod askers;
 mod cancelled;
+mod defaults;
 mod events;
 mod full;
 mod hosts;

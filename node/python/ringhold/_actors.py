@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Generic, ParamSpec
 from . import _batch, _native
 from ._asks import Asks
 from ._codec import Codec, advising_text_keys
-from ._declare import Behaviour, effects_of
+from ._declare import TYPE_NAME, Behaviour, effects_of
 from ._handles import guarded_members
 from ._replies import Replies
 from ._schema.classes import type_name
@@ -256,6 +256,7 @@ class ClassActors(Actors, Generic[A]):
         members |= {"_codec": codec, "key": property(lambda handle: codec.key(handle._key))}
         members |= {name: property(partial(_attribute, name)) for name, _ in codec.actor.state}
         members |= {name: forwarder(name, Actor.ask) for name in codec.actor.messages}
+        members[TYPE_NAME] = codec.actor.name
         self._actor = codec.actor
         self._handle = cast(type[A], type(cls.__name__, (cls,), members))
 

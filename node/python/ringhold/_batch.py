@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, overload
 from . import _frames, _native
 from ._frames import ColumnName
 from ._values import Record
+from .errors import MessageError
 
 # Arrow's letters for NumPy's time units.
 _TIME_UNITS = {"s": "s", "ms": "m", "us": "u", "ns": "n"}
@@ -31,6 +32,10 @@ class Column(NamedTuple):
     """The Arrow type of the times that `array` has as integers. NumPy's times do not have the buffer protocol."""
 
 
+DEFAULT = object()
+"""As the value of a field, it leaves the field out even if a frame has such a column."""
+
+
 def prepare(actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any]) -> _native.Batch:
     """Makes the batch of a call. `fields` have priority over the columns of `frame`."""
     return prepare_with_keys(actors, keys, message, frame, fields)[0]
@@ -40,6 +45,7 @@ def prepare_with_keys(
     actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any]
 ) -> tuple[_native.Batch, Any]:
     """Like `prepare`, and also returns the column of keys, or the one key."""
+    absent: list[str] = []
     named = [value.name for value in (keys, *fields.values()) if isinstance(value, ColumnName)]
     if frame is not None:
         if not isinstance(message, str):
@@ -49,13 +55,19 @@ def prepare_with_keys(
         found = _frames.read(frame, named, spellings)
         keys, fields = _resolved(keys, found), {name: _resolved(value, found) for name, value in fields.items()}
         fields |= {name: found[name] for name in spellings if name in found}
+        absent = [name for name in missing if not {name, f"{name}_"} & found.keys()]
     elif named:
         raise TypeError(f"column({named[0]!r}) needs a frame: pass one as the third argument")
+    fields = {name: value for name, value in fields.items() if value is not DEFAULT}
     columns = {name: column for name, value in fields.items() if (column := column_of(value))}
     if columns and isinstance(keys, set | frozenset):
         _warn("a set has no order, so its keys may get the wrong rows of a column: pass a list")
     keys = _keys(keys)
-    return _native.Batch(actors, keys, message, fields, list(columns.items())), keys
+    batch = _native.Batch(actors, keys, message, fields, list(columns.items()))
+    if absent:
+        # The column of a field with a default may be misspelt.
+        raise MessageError(f"the frame has no `{absent[0]}`: add that column, or pass the field as a keyword")
+    return batch, keys
 
 
 def offsets(value: Any) -> Any:

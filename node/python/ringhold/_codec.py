@@ -6,22 +6,20 @@ import collections
 import contextlib
 import datetime as dt
 import decimal
-import enum
 import json
-import operator
 import uuid
 from collections.abc import Callable, Collection, Iterator
 from functools import cached_property
 from typing import Any
 
 from . import _batch, _native
+from ._conform import conformed, filled, is_instance, lost_member, member_of
 from ._declare import Asker, Timer
-from ._schema import hints
+from ._schema import defaults, hints
 from ._schema import types as t
 from ._schema.classes import TEXT_KEYS, ActorClass, Message, describe, type_name
 from ._schema.source import Unsupported
 from ._translate import translate
-from ._translate.values import EXACT_MAX
 from .errors import Error, Fault, MessageError, SourceError
 
 
@@ -61,8 +59,8 @@ class Codec:
         self.cls, self.actor = cls, describe(cls)
         if any(each.signature.result == t.HOLE for each in self.actor.messages.values()):
             self.actor = translate([cls]).actors[cls]
-        # By message, the values of the fields that only the cluster's version has.
-        self._added: dict[str, dict[str, Any]] = {}
+        # By message, the fields that only the cluster's version has.
+        self._added: dict[str, set[str]] = {}
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Codec, (self.cls,)
@@ -70,21 +68,21 @@ class Codec:
     def check(self, actor_type: _native.ActorType) -> None:
         """Refuses a type that lacks a part of the class. The native module checks the values of each message.
 
-        The type may be a later version: its replies may have more fields, and so may its messages, which get zeros.
+        The type may be a later version: its replies may have more fields, and its messages more with defaults.
         """
         schema = json.loads(actor_type.schema_text())
         messages, replies = (
-            {each["name"]: {field["name"] for field in each["fields"]} for each in schema[part]["Enum"]["variants"]}
+            {each["name"]: {it["name"]: it for it in each["fields"]} for each in schema[part]["Enum"]["variants"]}
             for part in ("message", "reply")
         )
         for each in self.actor.messages.values():
-            fields = {name for name, _ in each.signature.parameters}
-            added = {} if messages.get(each.variant) == fields else actor_type.added_fields(each.variant, fields)
-            if added is None:
+            own, fields = {name for name, _ in each.signature.parameters}, messages.get(each.variant)
+            if fields is None or own - fields.keys() or not all(_has_default(fields[it]) for it in fields.keys() - own):
                 raise self._differs(f"message `{each.variant}`")
-            self._added[each.variant] = added
+            self._added[each.variant] = fields.keys() - own
         for label, of in self.actor.replies.items():
-            if label not in replies or not replies[label] >= {name for name, _ in t.variant_fields(of)}:
+            found = [label] if label in replies else [it for it in replies if _native.ActorType.may_succeed(it, label)]
+            if not any(replies[name].keys() >= dict(t.variant_fields(of)).keys() for name in found):
                 raise self._differs(f"reply `{label}`")
 
     def _differs(self, part: str) -> Error:
@@ -98,9 +96,7 @@ class Codec:
     def message(self, message: Any, arguments: tuple[Any, ...], fields: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         found = find_message(self.actor, message)
         given = bound(found, arguments, fields)
-        written = {name: _written(of, given[name]) for name, of in found.signature.parameters}
-        written.update(self._added.get(found.variant, ()))
-        return found.variant, written
+        return found.variant, {name: _written(of, given[name]) for name, of in found.signature.parameters}
 
     def batch(self, message: Any, fields: dict[str, Any], has_frame: bool) -> tuple[str, dict[str, Any]]:
         """Like `message`, where a field may be a column. A frame supplies the missing fields instead of defaults."""
@@ -111,11 +107,12 @@ class Codec:
                 fields.setdefault(name, parameter.default)
             if name in fields and any(map(_needs_writing, of.walk())):
                 fields[name] = _column(of, fields[name])
-        return found.variant, self._added.get(found.variant, {}) | fields
+        return found.variant, dict.fromkeys(self._added.get(found.variant, ()), _batch.DEFAULT) | fields
 
     def reply(self, native: Any) -> Any:
         label, fields = native.__ringhold_parts__()
-        return _member(self.actor.replies[label], fields) if label in self.actor.replies else native
+        of = _labelled(self.actor.replies, label, fields)
+        return _member(of, fields) if of else native
 
     def key(self, native: _native.Key) -> Any:
         return _read(self.actor.key, native.value)
@@ -127,8 +124,8 @@ class Codec:
         types, (_, fields) = dict(self.actor.state), native.__ringhold_parts__()
         values = []
         for name, value in fields.items():
-            if value is None and name in self.actor.defaults:
-                # The first message that succeeds stores the default.
+            if value is None and name in self.actor.defaults and not isinstance(types[name], t.Option):
+                # In a program that release 0.3.0 has stored, only an actor's first message assigns the default.
                 values.append(conformed(types[name], self.actor.defaults[name]))
             else:
                 values.append(_read(types[name], value) if name in types else value)
@@ -199,15 +196,21 @@ class EventCodec:
         ):
             return of.cls
 
+        missing = {name: ty for name, ty in of.fields if name not in names}
+        given = {name: None for name, ty in missing.items() if isinstance(ty, t.Option)} | defaults.of_record(of)
+        # A field that the event lacks has no value, or may have been renamed.
+        if missing.keys() - given.keys() or (missing and set(names) - dict(of.fields).keys()):
+            return emitted  # type: ignore[no-any-return]
+
         def make(*values: Any) -> Any:
-            given = dict(zip(names, values, strict=True))
+            read = dict(zip(names, values, strict=True))
             try:
                 fields = {
-                    name: conformed(ty, _read(ty, given[name])) if name in given else ty.zero()
+                    name: conformed(ty, given[name] if name in missing else _read(ty, read[name]))
                     for name, ty in of.fields
                 }
             except (AttributeError, KeyError, OverflowError, TypeError, ValueError, Unsupported):
-                # A value does not fit its field, or the event lacks a field that has no zero.
+                # A value does not fit its field.
                 return emitted(*values)
             return of.made(fields)
 
@@ -249,8 +252,8 @@ def _depth(value: Any) -> int:
 def _written(of: t.Type, value: Any) -> Any:
     """Leaves a value of the wrong type alone, so that the native module reports it."""
     match of:
-        case t.Record(cls, fields) if _is_instance(of, value):
-            if lost := _lost_member(cls, value):
+        case t.Record(cls, fields) if is_instance(of, value):
+            if lost := lost_member(cls, value):
                 raise MessageError(lost, expected=str(of))
             return {name: _written(ty, of.field_of(value, name)) for name, ty in fields} if fields else of.label
         case t.Enum(cls) if isinstance(value, cls):
@@ -266,7 +269,7 @@ def _written(of: t.Type, value: Any) -> Any:
             raise MessageError(full.partition(": ")[2], expected=str(of))
         case t.Container(size=size, full=full) if full and isinstance(value, Collection) and len(value) > size:
             raise MessageError(full.partition(": ")[2], expected=str(of))
-        case t.Simple(takes_integers=True) if isinstance(value, int) and abs(value) > EXACT_MAX:
+        case t.Simple(takes_integers=True) if isinstance(value, int) and abs(value) > t.EXACT_MAX:
             raise MessageError(f"{value} is beyond 2**53: declare an `int`", expected="int | float")
         case t.DECIMAL:
             try:
@@ -287,42 +290,28 @@ def _written(of: t.Type, value: Any) -> Any:
     return value
 
 
-def _is_instance(of: t.Type, value: Any) -> bool:
-    return isinstance(value, of.python) and not (isinstance(of, t.Entries) and set(of.keys) != set(value))  # type: ignore[call-overload]
+def _has_default(field: dict[str, Any]) -> bool:
+    ty = field["ty"]
+    return "default" in field or (isinstance(ty, dict) and ty.get("Enum", {}).get("name", "").startswith("Option<"))
 
 
-def _lost_member(cls: type, value: Any) -> str | None:
-    """Describes what an instance of a subclass would lose if it were stored as the record `cls`."""
-    if type(value) is cls or cls is dict:
-        return None
-    own = hints.constructor(cls).parameters
-    lost = [
-        name
-        for name in getattr(value, "__dataclass_fields__", ())
-        if name not in getattr(cls, "__dataclass_fields__", ())
-    ]
-    for base in type(value).__mro__:
-        if base not in cls.__mro__:
-            lost += [name for name in vars(base) if hasattr(cls, name) and name not in own and name[:2] != "__"]
-    if not lost:
-        return None
-    name = type(value).__name__
-    return f"a `{name}` would lose its `{lost[0]}` as a `{cls.__name__}`: declare the type `{cls.__name__} | {name}`"
-
-
-def member_of(members: tuple[t.Type, ...], value: Any) -> t.Type | None:
-    """Returns the member of a union that takes a value."""
-    tests: list[Callable[[t.Type], bool]] = [
-        lambda member: type(value) is member.python and _is_instance(member, value),
-        lambda member: _is_instance(member, value) and not isinstance(value, enum.Enum),
-        lambda member: member.python in (int, float) and hasattr(value, "__float__"),
-    ]
-    return next((member for test in tests for member in members if test(member)), None)
+def _labelled(types: dict[str, t.Type], label: str, fields: dict[str, Any]) -> t.Type | None:
+    """Returns the type in a variant. The program may be one that release 0.3.0 has stored, with other labels."""
+    if label in types:
+        return types[label]
+    later = (of for name, of in types.items() if _native.ActorType.may_succeed(label, name))
+    return next((of for of in later if dict(t.variant_fields(of)).keys() == fields.keys()), None)
 
 
 def _member(of: t.Type, fields: dict[str, Any]) -> Any:
     if isinstance(of, t.Record):
-        return of.made({name: _read(ty, fields[name]) for name, ty in of.fields})
+        given = {} if len(fields) >= len(of.fields) else defaults.of_record(of)
+        return of.made(
+            {
+                name: conformed(ty, given[name]) if name in given and name not in fields else _read(ty, fields[name])
+                for name, ty in of.fields
+            }
+        )
     return None if of == t.NONE else _read(of, fields["value"])
 
 
@@ -336,7 +325,9 @@ def _read(of: t.Type, native: Any) -> Any:
             return None if native is None else _read(inner, native)
         case t.Union(members):
             label, fields = native.__ringhold_parts__()
-            return _member({member.label: member for member in members}[label], fields)
+            if not (member := _labelled({each.label: each for each in members}, label, fields)):
+                raise KeyError(label)
+            return _member(member, fields)
         case t.Tuple(items):
             return tuple(map(_read, items, native))
         case t.List(item):
@@ -346,7 +337,7 @@ def _read(of: t.Type, native: Any) -> Any:
         case t.Vector(item, _, cls) | t.Set(item, _, cls):
             return cls(_read(item, each) for each in native)
         case t.Dict(item, _, key):
-            return _filled(of, {_read(key, name): _read(item, each) for name, each in dict(native).items()})
+            return filled(of, {_read(key, name): _read(item, each) for name, each in dict(native).items()})
         # Programs and events that release 0.3.0 stored have a timestamp for a date, and text for a decimal.
         case t.DATE if isinstance(native, dt.datetime):
             return native.date()
@@ -359,74 +350,3 @@ def _read(of: t.Type, native: Any) -> Any:
         case t.TIMER:
             return Timer(int(bool(native)), _is_copy=True)
     return native
-
-
-def _filled(of: t.Dict, entries: dict[Any, Any]) -> Any:
-    made = of.zero()
-    for key, item in entries.items():
-        made[key] = item
-    return made
-
-
-def is_sequence(value: Any) -> bool:
-    return isinstance(value, list | tuple | collections.deque) or getattr(value, "ndim", 0) > 0
-
-
-def conformed(of: t.Type, value: Any) -> Any:
-    """Returns a copy of a value as a node would store it. Raises if the type cannot hold it."""
-    match of:
-        case t.Option(inner):
-            return None if value is None else conformed(inner, value)
-        case t.Union(members) if member := member_of(members, value):
-            return conformed(member, value)
-        case t.Int() if hasattr(value, "__index__") and not isinstance(value, bool):
-            if (number := operator.index(value)) not in of.range:
-                raise OverflowError(f"{number} does not fit into `{of}`")
-            return number
-        case t.Simple(takes_integers=True) if isinstance(value, int) and abs(value) > EXACT_MAX:
-            raise OverflowError("the integer is beyond 2**53")
-        case t.FLOAT if hasattr(value, "__float__") and not (isinstance(value, bool) or is_sequence(value)):
-            return float(value)
-        case t.Text(size) if isinstance(value, str) and "\0" not in value:
-            if len(value.encode()) > size:
-                raise ValueError(of.overflow.partition(": ")[2])
-            return value
-        case t.DECIMAL if isinstance(value, decimal.Decimal):
-            return decimal.Decimal(t.decimal_text(value))
-        case t.DECIMAL if hasattr(value, "__index__") and not (isinstance(value, bool) or is_sequence(value)):
-            return conformed(of, decimal.Decimal(operator.index(value)))
-        case t.UUID if isinstance(value, str):
-            return uuid.UUID(value)
-        case t.TIME if isinstance(value, dt.datetime) and value.utcoffset() is not None:
-            return value.astimezone(dt.UTC)
-        case t.DATE if type(value) is dt.date:
-            return value
-        case t.DELTA if isinstance(value, dt.timedelta):
-            return conformed(t.INT, value // dt.timedelta.resolution) * dt.timedelta.resolution
-        case t.TIMER if isinstance(value, Timer):
-            return Timer(value._number)
-        case t.BOOL | t.NONE | t.UUID | t.Enum() | t.Asker() if isinstance(value, of.python):
-            return value
-        case t.Record(cls, fields) if _is_instance(of, value):
-            if lost := _lost_member(cls, value):
-                raise TypeError(lost)
-            return of.made({name: conformed(ty, of.field_of(value, name)) for name, ty in fields})
-        case t.Tuple(items) if is_sequence(value) and len(value) == len(items):
-            return tuple(map(conformed, items, value))
-        case t.List(item, size) if is_sequence(value) and len(value) == size:
-            return [conformed(item, each) for each in value]
-        case t.Deque(item, size) if is_sequence(value) and len(value) <= size:
-            return collections.deque((conformed(item, each) for each in value), size)
-        case t.Dict() | t.Set() | t.Vector() if _is_collection(of, value):
-            if len(value) > of.size:
-                raise OverflowError(of.overflow.partition(": ")[2])
-            if isinstance(of, t.Dict):
-                return _filled(of, {conformed(of.key, name): conformed(of.item, it) for name, it in value.items()})
-            return of.cls(conformed(of.item, each) for each in value)
-    raise TypeError(f"expected `{of}`, found {value!r}")
-
-
-def _is_collection(of: t.Container, value: Any) -> bool:
-    if isinstance(of, t.Vector):
-        return is_sequence(value)
-    return isinstance(value, dict if isinstance(of, t.Dict) else set | frozenset)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import datetime as dt
 import enum
+import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated, Any, Generic, Self, TypeAlias, TypeVar, cast, dataclass_transform
 
@@ -84,6 +85,10 @@ LATER: Any = Later.LATER
 """A method returns this instead of a reply, if it has kept `self.asker()`."""
 
 
+TYPE_NAME = "__ringhold_name__"
+"""The attribute of a class that declares the name of its actor type. Subclasses are other types."""
+
+
 class Behaviour:
     """The attributes and methods of `self` in a handler. A node runs their translation, and `testing` runs these."""
 
@@ -95,6 +100,14 @@ class Behaviour:
     """The time of the message that is being handled, in UTC."""
     now_us: int
     """The same, in microseconds since 1970."""
+
+    def __init_subclass__(cls, /, name: str | None = None, **options: Any) -> None:
+        """`class Wallet(ringhold.Actor, name="account")` keeps the actors of a class that was named `Account`."""
+        super().__init_subclass__(**options)
+        if name is not None:
+            if not (isinstance(name, str) and re.fullmatch(r"[a-z][a-z0-9]*(_[a-z0-9]+)*", name)):
+                raise ValueError(f"invalid name {name!r}: write it as clients see it, such as 'order_book'")
+            setattr(cls, TYPE_NAME, name)
 
     def after(self, delay: dt.timedelta | int, timer: Timer | None = None) -> Self:
         """Sends a message to this actor later: `self.after(timedelta(seconds=5)).expire()`.

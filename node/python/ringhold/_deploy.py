@@ -8,15 +8,14 @@ import sys
 import tempfile
 import threading
 import weakref
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from . import _binary, _native, _source_file
 from ._events import BaseConsumer
 from ._processes import Processes
-from ._schema.classes import ActorClass, is_actor_class, type_name
-from ._schema.types import Option
+from ._schema.classes import is_actor_class, type_name
 from ._tells import FailedTells
 from ._translate import Edits, Translation, translate
 from .errors import Deadline, Error, SourceError
@@ -59,7 +58,10 @@ class BaseCluster:
             own = [each for each in (self._last, self._attempted) if each and _sha256(each) == sha256]
             translation = _translate(classes, list(own[0].sites) if own else [], running, edits)
             if missing := sorted(set(running) - set(map(type_name, translation.sites))):
-                raise Error(f"cannot deploy: the cluster also runs the type `{missing[0]}`. Pass its class too")
+                raise Error(
+                    f"cannot deploy: the cluster also runs the type `{missing[0]}`. Pass its class too. If you have "
+                    f'renamed that, write `class NewName(ringhold.Actor, name="{missing[0]}")`'
+                )
             # The old classes handle the messages that were sent for them, unless they never come to rest.
             with contextlib.suppress(Deadline):
                 self._connection.settle(None).wait()
@@ -89,13 +91,11 @@ class BaseCluster:
             self._attempted = translation
             implied = translation.implied
             drop, rename = edits.drop + implied.drop, edits.rename | implied.rename
-            self._send("actors.rs", translation.text, drop, rename, translation.actors.values())
+            self._send("actors.rs", translation.text, drop, rename)
         self._last = translation
         self._renew()
 
-    def _send(
-        self, file: str, text: str, drop: list[str], rename: Mapping[str, str], actors: Iterable[ActorClass] = ()
-    ) -> None:
+    def _send(self, file: str, text: str, drop: list[str], rename: Mapping[str, str]) -> None:
         if self._local:
             self._local.allow_deploys()
         try:
@@ -104,23 +104,11 @@ class BaseCluster:
             if error.code != "data_loss":
                 raise
             options = '`cluster.deploy` takes options as drop=["…"] and rename={"…": "…"}'
-            refusal = SourceError("\n".join([str(error), *self._changed_defaults(actors), options]))
+            refusal = SourceError(f"{error}\n{options}")
             refusal.code = error.code
             raise refusal from None
         for warning in warnings:
             _log.warning("%s", warning)
-
-    def _changed_defaults(self, actors: Iterable[ActorClass]) -> Iterator[str]:
-        """Explains the attributes that a node sees as gaining or losing an `Option`."""
-        schemas = {each["name"]: each for each in map(json.loads, self._connection.source_schemas().wait()[1])}
-        for actor in actors:
-            fields = schemas[actor.name]["state"].get("Struct", {}).get("fields", ()) if actor.name in schemas else ()
-            for name, running in ((field["name"], field["ty"]) for field in fields):
-                was_optional = "Enum" in running and running["Enum"]["name"].startswith("Option<")
-                if name in actor.defaults and not was_optional:
-                    yield f"`{name}` cannot gain a default once it is stored: remove that, or assign it in a method"
-                elif was_optional and not isinstance(dict(actor.stored).get(name), Option | None):
-                    yield f"`{name}` is stored with a default or as optional: keep its default, or its `| None`"
 
     def _renew(self) -> None:
         """Moves the results of `actors` to the new classes, and to a new connection if a layout has changed."""

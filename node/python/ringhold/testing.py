@@ -24,7 +24,8 @@ from typing import Any, Generic, cast
 
 from ._actors import A, Key, Message, Method, P, R, forwarder
 from ._clocks import stopped_clocks
-from ._codec import advising_text_keys, bound, conformed, find_message, is_sequence
+from ._codec import advising_text_keys, bound, find_message
+from ._conform import conformed, is_sequence
 from ._declare import LATER, Asker, Timer
 from ._faults import fault_of
 from ._handles import as_method, guarded_members
@@ -203,10 +204,7 @@ class Actors(Generic[A]):
         self._states.setdefault(handle.key, self._new_state())[name] = value
 
     def _new_state(self) -> dict[str, Any]:
-        defaults = self._actor.defaults
-        return {
-            name: conformed(of, defaults[name]) if name in defaults else of.zero() for name, of in self._actor.state
-        }
+        return self._copy(self._actor.initial_state())
 
     def _copy(self, state: dict[str, Any]) -> dict[str, Any]:
         return {name: conformed(of, state[name]) for name, of in self._actor.state}

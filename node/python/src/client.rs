@@ -1,6 +1,5 @@
 //! The native side of Python's `Cluster` and `Actors`.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -20,7 +19,6 @@ use ringhold_client::client::{AskError, Client, Code, Error, Idempotent, Options
 use ringhold_wire::idempotency::check_key;
 use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Files, Identity, Role};
-use ringhold_wire::wire::FormerMessage;
 use ringhold_wire::wire::NamedActor;
 use ringhold_wire::wire::program::DeploySource;
 
@@ -28,7 +26,7 @@ use crate::call::{Call, Spawned};
 use crate::process::{Local, Process};
 use crate::session::{Learned, Session};
 use crate::values::keys::{self, Key};
-use crate::{batch, deploy, errors, values};
+use crate::{deploy, errors, values};
 
 /// Longer times, such as `math.inf`, are cut to this, which a clock can still add.
 const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
@@ -270,19 +268,10 @@ impl ActorType {
         ringhold_actor::json::schema_to_text(self.schema())
     }
 
-    /// Returns zeros for the other fields of a message, if a former version had it with exactly these fields.
-    fn added_fields(&self, py: Python<'_>, message: &str, fields: BTreeSet<String>) -> PyResult<Option<Py<PyDict>>> {
-        let had =
-            |former: &FormerMessage| former.name == message && BTreeSet::from_iter(former.fields.clone()) == fields;
-        let variant = batch::variant(&self.schema().message, message);
-        let Some((_, variant)) = variant.filter(|_| self.learned.former_messages.iter().any(had)) else {
-            return Ok(None);
-        };
-        let added = PyDict::new(py);
-        for field in variant.fields.iter().filter(|field| !fields.contains(&field.name)) {
-            added.set_item(&field.name, values::read(py, &field.ty, &vec![0; field.ty.size()], self.names())?)?;
-        }
-        Ok(Some(added.unbind()))
+    /// Returns whether a variant of a program that release 0.3.0 has stored may be the one that a class calls `later`.
+    #[staticmethod]
+    fn may_succeed(early: &str, later: &str) -> bool {
+        ringhold_actor::schema::translated::may_succeed(early, later)
     }
 
     fn key(&self, value: &Bound<'_, PyAny>) -> PyResult<Key> {

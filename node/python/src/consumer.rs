@@ -203,7 +203,7 @@ impl EventBatch {
         let mut shown: Vec<Variant> = shown.into_iter().cloned().collect();
         let (own, others) = shown.split_at_mut(own);
         others.iter_mut().for_each(|other| rename_conflicts(other, own));
-        let flat = Flat::of_events(&shown, self.of.schema.key_type())
+        let flat = Flat::of_events(&shown, self.batch.get()?.key_type())
             .map_err(|error| errors::error(py, format!("cannot make a table of the events: {error}")))?;
         Ok(Rows(flat.event_rows(events.iter().map(|(event, tag, bytes)| (event, *tag, &**bytes)))))
     }

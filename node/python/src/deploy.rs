@@ -6,6 +6,7 @@ use std::time::Duration;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use ringhold_actor::json::schema_to_text;
+use ringhold_actor::schema::Schema;
 use ringhold_actor::schema::lineage::Edits;
 use ringhold_client::client::admin::deploy::{check_progress, outlast_deploy, unconverted, unconverted_lines};
 use ringhold_client::client::{Client, Error, Options};
@@ -47,11 +48,14 @@ pub fn deploy(session: Arc<Session>, source: DeploySource, edits: Edits) -> PyRe
     Ok(Call::new(work, finish))
 }
 
-/// Opens another session, unless this one has learned exactly the cluster's layouts.
+/// Opens another session, unless this one has learned exactly the cluster's layouts and defaults.
 pub async fn renewed(session: Arc<Session>) -> Result<Option<Arc<Session>>, Error> {
     let types = Client::connect(without_types(&session)).await?.admin().actor_types().await?;
-    let is_learned = |name, layout_hash| session.find(name).is_some_and(|of| of.schema.layout_hash() == layout_hash);
-    if types.len() == session.type_names().len() && types.iter().all(|of| is_learned(&of.schema.name, of.layout_hash)) {
+    let is_learned = |schema: &Schema| {
+        let learned = session.find(&schema.name).map(|of| of.schema);
+        learned.is_some_and(|of| (&of.state, &of.message, &of.reply) == (&schema.state, &schema.message, &schema.reply))
+    };
+    if types.len() == session.type_names().len() && types.iter().all(|of| is_learned(&of.schema)) {
         return Ok(None);
     }
     Session::open(session.process, Options { addresses: session.addresses(), ..session.options.clone() })

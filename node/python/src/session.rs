@@ -12,7 +12,6 @@ use pyo3::prelude::*;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
 use ringhold_client::client::{Client, Error, Options, Snapshot, dynamic};
-use ringhold_wire::wire::FormerMessage;
 use ringhold_wire::wire::TypeLayout;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -47,8 +46,6 @@ pub struct Session {
 pub struct Learned {
     pub schema: Arc<Schema>,
     pub names: Arc<TypeNames>,
-    /// Its messages as former versions had them, if they have gained fields since.
-    pub former_messages: Arc<[FormerMessage]>,
     /// The index of its client.
     pub client: usize,
 }
@@ -67,10 +64,9 @@ impl Session {
     pub async fn open(process: &'static Process, options: Options) -> Result<Arc<Session>, Error> {
         let first = dynamic::Session::open(&options, options.ask_deadline).await?;
         let names = first.names.clone();
-        let former_messages = first.client.admin().former_messages().await?;
         let (clients, types, snapshots, producers, is_closed) = Default::default();
         let session = Arc::new(Session { options, clients, types, snapshots, producers, is_closed, process });
-        session.add(first, names, &former_messages);
+        session.add(first, names);
         let mut sessions = process.sessions.lock();
         sessions.open.retain(|open| open.strong_count() > 0);
         sessions.open.push(Arc::downgrade(&session));
@@ -83,24 +79,19 @@ impl Session {
         let names = dynamic::type_names(&types);
         types.retain(|ty| self.find(&ty.schema.name).is_none());
         if !types.is_empty() {
-            let former_messages = client.admin().former_messages().await?;
-            self.add(dynamic::Session::with_types(&self.options, types).await?, names, &former_messages);
+            self.add(dynamic::Session::with_types(&self.options, types).await?, names);
         }
         Ok(())
     }
 
     /// Takes the client of a session, for that session's types.
-    fn add(&self, session: dynamic::Session, names: TypeNames, former_messages: &[FormerMessage]) {
+    fn add(&self, session: dynamic::Session, names: TypeNames) {
         let names = Arc::new(names);
         let mut clients = self.clients.lock();
         let client = clients.len();
         clients.push(session.client);
-        let learned = session.types.into_iter().map(|ty| Learned {
-            former_messages: former_messages.iter().filter(|of| of.type_id == ty.type_id).cloned().collect(),
-            schema: Arc::new(ty.schema),
-            names: names.clone(),
-            client,
-        });
+        let learned =
+            session.types.into_iter().map(|ty| Learned { schema: Arc::new(ty.schema), names: names.clone(), client });
         self.types.lock().extend(learned);
     }
 

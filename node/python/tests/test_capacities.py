@@ -138,13 +138,8 @@ def test_defaults_survive_faults_loads_deploys_and_restarts(load, tmp_path):
         assert "error" not in json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
         assert (buckets[3].take(0), buckets[4].take(0)) == (0.0, 10.0)
 
-        for edited, advice in [
-            (BUCKET.replace("used: int", "used: int = 1"), "`used` cannot gain a default"),
-            (BUCKET.replace(" = 10", ""), "`tokens` is stored with a default"),
-        ]:
-            with pytest.raises(ringhold.SourceError, match=advice) as raised:
-                cluster.deploy(load(edited).Bucket)
-            assert raised.value.code == "data_loss"
+        buckets = cluster.deploy(load(BUCKET.replace("used: int", "used: int = 1").replace(" = 10", "")).Bucket)
+        assert (buckets[1].used, buckets[4].tokens) == (0, 10.0)
         bucket = load(BUCKET.replace("= 10", "= 20\n    label: str = 'new'")).Bucket
         buckets = cluster.deploy(bucket)
         assert (buckets[1].take(0), buckets[1].label, buckets[2].label, buckets[5].take(0)) == (0.0, "new", "new", 20.0)

@@ -120,7 +120,7 @@ def test_wrong_calls_send_nothing(cluster):
 def test_values_come_back_as_the_classes_own(cluster):
     shapes, lists = cluster.actors(Shapes)[3], cluster.actors(Lists)[3]
     assert shapes.place(Circle(4, State.BUSY)) == classes.Empty()
-    assert (shapes.shape, shapes.state, shapes.pair) == (Circle(4, State.BUSY), State.IDLE, (0, Point(0, 0.0)))
+    assert (shapes.shape, shapes.state, shapes.pair) == (Circle(4, State.BUSY), State.IDLE, (0, Point(0)))
     assert shapes.classify(State.Done) is State.BUSY
     lists.queue(0, 9)
     assert lists.window() == lists.recent == deque([9]) and lists.recent.maxlen == 3

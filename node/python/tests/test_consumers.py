@@ -123,10 +123,10 @@ def test_events_stay_readable_through_a_deploy_that_changes_and_removes_them(fly
     assert [each.value for each in events_of(receive(running, 3))][::2] == [old.Late(5), old.Late(6)]
     batches = receive(cluster.events(new.Plane, consumer="later", timeout=120), 3)
     first, removed, last = (each.value for each in events_of(batches))
-    assert (first, last) == (new.Late(5, 0), new.Late(6, 9))
+    assert (first, last) == (new.Late(5, 9), new.Late(6, 9))
     assert (type(removed).__name__, removed.by.minutes) == ("Grounded", 7)
     rows = [row for batch in batches for row in pa.table(batch).to_pylist()]
-    assert [(row["_kind"], row["gate"]) for row in rows] == [("Late", 0), ("Grounded", None), ("Late", 9)]
+    assert [(row["_kind"], row["gate"]) for row in rows] == [("Late", 9), ("Grounded", None), ("Late", 9)]
 
     retyped = load(text.replace("gate: int = 9", 'gate: Annotated[str, 4] = "B2"'))
     cluster.deploy(retyped.Plane, retyped.Parcel)["N1"].departed(7)

@@ -151,7 +151,7 @@ def test_a_refused_deploy_stops_nothing(load):
         ada.promise(timedelta(days=1))
         for old, new, expected in [
             ("balance", "total", "--rename account.balance=total"),
-            ("    kind: Kind\n", "    kind: Kind\n    rate: float = 1.0\n", "`recent.rate` .* instead of its default"),
+            ("CARD", "CHIP", "in account ada, `recent.kind` holds a variant.*--rename account.recent.kind.CARD=CHIP"),
             ("return self.balance", "print(1)", "cannot call `print`"),
             ("    closing:", "    large: Annotated[list[tuple[int, int, int]], 1_000_000]\n    closing:", "MiB"),
         ]:
@@ -231,8 +231,7 @@ def test_dead_letters_and_old_classes_are_converted_or_refused(load):
             assert client.actors(old)[1].deposit(1) == 211
             assert list(client.actors(old).ask_many([2, 3], "deposit", cents=[2, 3])) == [2, 3]
 
-        # Zero would be the wrong value for this parameter.
-        cluster.deploy(load(WALLET.format(", note: int = 0, times: int = 1", "refund")).Wallet)
+        cluster.deploy(load(WALLET.format(", times: int, note: int = 0", "refund")).Wallet)
         assert cluster.admin.retry_dead_letters(all=True)["left"] == {"malformed": 2}
         assert messages()[0] == {"Deposit": {"cents": 1000, "note": 0}}
         with (
@@ -466,17 +465,24 @@ KEPT = [
     ("Annotated[list[Small], 2]", "Annotated[list[Large], 2]"),
     ("Annotated[deque[Few], 2]", "Annotated[deque[Many], 3]"),
     ("Annotated[dict[Few, Small], 2]", "Annotated[dict[Many, Large], 3]"),
+    ("Small", "Rated"),
+    ("int", "int | None"),
+    ("int", "decimal.Decimal"),
+    # These depend on the values, which are the initial ones.
+    ("int", "float"),
+    ("int", "ringhold.u8"),
+    ("Annotated[str, 5]", "Annotated[str, 4]"),
+    ("Large | None", "Small | None"),
+    ("Small | None", "Small | Large | None"),
+    ("list[int]", "list[timedelta]"),
 ]
 LOST = [
-    *((new, old) for old, new in KEPT),
-    ("int", "float"),
-    ("int", "ringhold.u64"),
-    ("int", "int | None"),
+    ("Many", "Few"),
+    ("Large", "Small"),
+    ("int | None", "int"),
     ("int", "timedelta"),
     ("ringhold.u64", "ringhold.Timer"),
     ("Bare", "Small"),
-    ("Small", "Rated"),
-    ("Small | None", "Small | Large | None"),
     ("Small | None", "Named | None"),
     ("Annotated[list[int], 2]", "Annotated[list[int], 3]"),
     ("Annotated[list[int], 2]", "Annotated[deque[int], 2]"),
@@ -489,15 +495,19 @@ def with_attributes(load, attributes):
 
 
 def test_the_nodes_convert_exactly_the_changes_that_lose_nothing(load):
-    changes = KEPT + LOST
-    old, new = (with_attributes(load, [f"a{n}: {pair[side]}" for n, pair in enumerate(changes)]) for side in (0, 1))
-    with ringhold.start(actors=old, timeout=120) as cluster:
+    def version(changes):
+        types = [new if (old, new) in changes else old for old, new in KEPT + LOST]
+        return with_attributes(load, [f"a{n}: {each}" for n, each in enumerate(types)])
+
+    with ringhold.start(actors=(old := version([])), timeout=120) as cluster:
         cluster.actors(old)[1].go()
+        cluster.deploy(version(KEPT))
+        for change in LOST:
+            with pytest.raises(ringhold.SourceError, match=rf"--drop it\.a{(KEPT + LOST).index(change)}\b"):
+                cluster.deploy(version([*KEPT, change]))
         with pytest.raises(ringhold.SourceError) as raised:
-            cluster.deploy(new)
-        lost = {int(number) for number in re.findall(r"--drop it\.a(\d+)", str(raised.value))}
-        assert [changes[n] for n in sorted(lost)] == LOST
-        cluster.deploy(new, drop=[f"it.a{n}" for n in lost])[1].go()
+            cluster.deploy(version(KEPT + LOST))
+        cluster.deploy(version(KEPT + LOST), drop=re.findall(r"--drop ([\w.]+)", str(raised.value)))[1].go()
         for key in ("uuid.UUID", "Annotated[str, 36]"):
             with pytest.raises(ringhold.SourceError, match="changes the keys"):
                 cluster.deploy(with_attributes(load, [f"key: {key}"]))
@@ -506,4 +516,4 @@ def test_the_nodes_convert_exactly_the_changes_that_lose_nothing(load):
 def test_a_translation_names_the_fields_that_must_not_start_at_zero(load):
     cls = with_attributes(load, ["a: Rated | None", "b: Small | Named | None", "c: tuple[int, uuid.UUID] | None"])
     marks = [line.split()[-1] for line in translate([cls]).text.splitlines() if line.startswith("//@ required")]
-    assert marks == ["it.a.rate", "it.b.Named.who", "it.c.1"]
+    assert marks == ["it.b.Named.who", "it.c.1"]

@@ -68,9 +68,8 @@ def test_a_changed_class_is_compared_with_the_stored_layouts(load, data):
         check_accounts(cluster, wider)
 
 
-def test_a_parameter_with_a_default_is_not_imported_as_zero(load, data):
+def test_a_class_whose_method_has_gained_a_default_serves_clients_of_the_stored_one(load, data):
     later = load(SECOND.replace("self, cents: ringhold.i32", "self, cents: ringhold.i32, times: int = 1"))
     with ringhold.start(actors=later.Account, data_dir=data, timeout=120) as cluster:
         check_accounts(cluster, later)
-        with pytest.raises(ringhold.Error, match="in the message `Deposit`"):
-            cluster.actors(load(SECOND).Account)
+        assert cluster.actors(load(SECOND).Account)["bob"].deposit(1) == 5

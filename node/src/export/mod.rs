@@ -46,6 +46,8 @@ pub enum Error {
     OtherFormat { path: PathBuf, found: u64 },
     #[error("{} is damaged ({what}): copy the directory again, or make another export", path.display())]
     Damaged { path: PathBuf, what: String },
+    #[error("cannot convert {actor}, and nothing was changed: {why}")]
+    NotConverted { actor: String, why: ringhold_actor::former::NotConverted },
     #[error("the nodes counted {counted} actors of `{name}` and sent {sent}: try again")]
     Count { name: String, counted: u64, sent: u64 },
 }

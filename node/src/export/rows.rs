@@ -12,6 +12,7 @@ use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Seek, Write};
 use std::path::PathBuf;
 
+use ringhold_actor::former::Version;
 use ringhold_actor::id::Key;
 use ringhold_actor::schema::Schema;
 use ringhold_table::Row;
@@ -115,6 +116,23 @@ impl RowFile {
             return Err(damaged(&self.path, "its checksum does not match"));
         }
         invalid.map_or(Ok(()), |key| Err(damaged(&self.path, format!("actor {key} has no state of its type"))))
+    }
+
+    /// Converts all rows to the layout `now`, in a temporary file.
+    pub fn converted(&self, version: &Version, now: &Schema) -> Result<RowFile, Error> {
+        let folder = std::env::temp_dir();
+        let file = tempfile::tempfile_in(&folder).map_err(io_at("write", &folder))?;
+        let (mut reader, mut writer) = (self.reader()?, RowWriter::new(file, folder, now.clone()));
+        let mut bytes = Vec::new();
+        for _ in 0..self.actors {
+            let row = self.next(&mut reader, &mut bytes)?;
+            let state = version.state(row.state).map_err(|why| {
+                let actor = format!("{} {}", now.name, self.schema.key_in_state(row.key, row.state));
+                Error::NotConverted { actor, why }
+            })?;
+            writer.push(&Row { state: &state, ..row })?;
+        }
+        Ok(writer.end()?.0)
     }
 
     /// Imports all rows into the client's cluster. Calls `progress` with the rows done.

@@ -31,7 +31,7 @@ pub struct Binding {
     pub fields: Vec<Bound>,
     pub handled: Option<usize>,
     pub faults: Option<usize>,
-    /// The fields of a state that have no column, except for optional ones.
+    /// The fields of a state that have no column, and are neither optional nor have a default.
     pub missing: Vec<String>,
     pub unused: Vec<String>,
 }
@@ -47,6 +47,7 @@ pub struct Bound {
     pub column: usize,
     pub offset: usize,
     pub ty: Type,
+    pub has_default: bool,
 }
 
 /// Reduces a name to its letters and digits in lower case, so that `First Name` matches `first_name`. A leading
@@ -70,6 +71,18 @@ impl Target {
         };
         let (ty, fields) = (schema.message.clone(), variants[tag].fields.clone());
         Ok(Target { ty, tag: Some(tag as u32), fields, key_type: schema.key_type(), names })
+    }
+
+    /// Returns the value of a row that has no cells.
+    pub fn initial(&self) -> Vec<u8> {
+        let mut bytes = vec![0; self.ty.size()];
+        if let Some(tag) = self.tag {
+            bytes[..4].copy_from_slice(&tag.to_le_bytes());
+        }
+        for field in &self.fields {
+            field.write_initial(&mut bytes[field.offset as usize..]);
+        }
+        bytes
     }
 
     /// Checks the arguments against the fields.
@@ -107,7 +120,7 @@ impl Target {
         }
     }
 
-    /// Finds the columns. Every field of a message needs one, unless it is optional.
+    /// Finds the columns. Every field of a message needs one, unless it is optional or has a default.
     pub fn bind(&self, columns: &[String], args: &FileArgs) -> Result<Binding, String> {
         let is_ignored = |column: &String| args.ignored.iter().any(|ignored| folded(ignored) == folded(column));
         let mut header = Finder {
@@ -172,7 +185,7 @@ struct Finder<'a> {
     is_ignored: Vec<bool>,
     is_used: Vec<bool>,
     bound: Vec<Bound>,
-    /// The names that were not found, each with whether its field is optional.
+    /// The names that were not found, each with whether its field may be left out.
     absent: Vec<(String, bool)>,
 }
 
@@ -205,7 +218,9 @@ impl Finder<'_> {
         let has_renamed_part = args.renamed.iter().any(|(part, _)| is_below(part, path));
         let column = if has_renamed_part { None } else { self.find(name)? };
         match (column, field.ty.shape()) {
-            (Some(column), _) => self.bound.push(Bound { column, offset, ty: field.ty.clone() }),
+            (Some(column), _) => {
+                self.bound.push(Bound { column, offset, ty: field.ty.clone(), has_default: field.default.is_some() });
+            }
             (None, Shape::Struct(of))
                 if has_renamed_part || self.columns.iter().any(|column| is_below(column, name)) =>
             {
@@ -216,7 +231,7 @@ impl Finder<'_> {
             (None, _) if renamed(args, path).is_some() => {
                 return Err(format!("there is no column `{name}`, which --column names. {}", self.listed()));
             }
-            (None, _) => self.absent.push((path.into(), field.ty.is_option())),
+            (None, _) => self.absent.push((path.into(), field.may_be_omitted())),
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use super::input::{CELL_BYTES_MAX, Cell, Input, LINE_BYTES_MAX, Place, Problem, 
 use super::options::FileArgs;
 use super::survey::{Formats, Slot, Survey};
 use super::table::{Repeats, Table};
-use super::value::{Style, is_text, without_option};
+use super::value::{Style, is_text};
 use super::{header, keys, objects};
 use crate::client::Code;
 use crate::client::text::{counted, number};
@@ -85,7 +85,7 @@ impl Loader {
         })?;
         let binding = target.bind(&table.columns, args).map_err(|why| table.place.problem(why))?;
         if table.has_header || args.skip_lines.is_none() {
-            let is_invalid_row = binding.fields.iter().any(|bound| !is_text(without_option(&bound.ty)));
+            let is_invalid_row = binding.fields.iter().any(|bound| !is_text(bound.ty.without_option()));
             table.repeats = Some(Repeats { key: table.columns[binding.key].clone(), is_invalid_row });
         }
         self.style = Style::new(args, Some(&table), binding.has_listed_keys());
@@ -211,7 +211,7 @@ impl Loader {
             notes.push(format!("columns that are not read: {}{more}", listed.join(", ")));
         }
         if let Some(missing) = reading.missing.filter(|missing| !missing.is_empty()) {
-            notes.push(format!("fields without a column, which become zero or empty: {}", missing.join(", ")));
+            notes.push(format!("fields without a column, which start as in a new actor: {}", missing.join(", ")));
         }
         Ok(notes.iter().map(|note| printable(note)).collect())
     }
@@ -239,6 +239,7 @@ impl Loader {
 /// The state of one pass over the records.
 struct Reading<'a> {
     loader: &'a Loader,
+    initial: Vec<u8>,
     /// The binding of the last record.
     binding: Option<Binding>,
     /// The fields that the first record lacks.
@@ -250,7 +251,14 @@ struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     fn new(loader: &'a Loader) -> Reading<'a> {
-        Reading { loader, binding: None, missing: None, unused: BTreeSet::new(), total: None }
+        Reading {
+            loader,
+            initial: loader.target.initial(),
+            binding: None,
+            missing: None,
+            unused: BTreeSet::new(),
+            total: None,
+        }
     }
 
     /// Matches the cells of a record with the fields, and checks their lengths.
@@ -290,6 +298,7 @@ impl<'a> Reading<'a> {
     fn encode<'b>(&mut self, record: Record<'_>, bytes: &'b mut [u8]) -> Result<Encoded<'b>, Problem> {
         let Loader { target, style, formats, .. } = self.loader;
         let Record { place, columns, .. } = record;
+        bytes.copy_from_slice(&self.initial);
         let (binding, cells) = self.cells(record)?;
         let style_of = |slot: Slot| formats.styles.get(&slot).unwrap_or(style);
         let wrong = |column: usize, why: String| Problem { place, column: Some(excerpt(&columns[column]).into()), why };
@@ -300,13 +309,13 @@ impl<'a> Reading<'a> {
 
         let key = keys::read(&cells[binding.key], &columns[binding.key], target.key_type, style_of(None));
         let key = key.map_err(|why| wrong(binding.key, why))?;
-        bytes.fill(0);
-        if let Some(tag) = target.tag {
-            bytes[..4].copy_from_slice(&tag.to_le_bytes());
-        }
         for bound in &binding.fields {
-            let field = &mut bytes[bound.offset..][..bound.ty.size()];
-            write(bound.column, &bound.ty, style_of(Some(bound.offset)), field)?;
+            let style = style_of(Some(bound.offset));
+            if !(bound.has_default && style.is_blank(&cells[bound.column], &bound.ty)) {
+                let field = &mut bytes[bound.offset..][..bound.ty.size()];
+                field.fill(0);
+                write(bound.column, &bound.ty, style, field)?;
+            }
         }
         key.write(&target.ty, bytes);
         let count = |column: Option<usize>| -> Result<u64, Problem> {

@@ -13,7 +13,7 @@ use super::input::{Cell, Input, Place, Problem};
 use super::keys::KeyCells;
 use super::options::KeyFormat;
 use super::table::is_numeric;
-use super::value::{Style, is_text, null_word, without_option};
+use super::value::{Style, is_text, null_word};
 
 /// The cells of one kind in a column: their number, and the first.
 #[derive(Clone, Default)]
@@ -89,7 +89,7 @@ impl<'a> Survey<'a> {
 
     pub fn observe(&mut self, place: Place, binding: &Binding, cells: &[Cell<'_>]) {
         let fields =
-            binding.fields.iter().map(|bound| (Some(bound.offset), bound.column, Some(without_option(&bound.ty))));
+            binding.fields.iter().map(|bound| (Some(bound.offset), bound.column, Some(bound.ty.without_option())));
         for (slot, at, ty) in fields.chain([(None, binding.key, None)]) {
             let new = || Column { name: excerpt(&binding.columns[at]).into(), ..Column::default() };
             let (column, cell) = (self.columns.entry(slot).or_insert_with(new), &cells[at]);

@@ -84,9 +84,16 @@ impl Style {
             && self.nulls.iter().any(|null| null == cell.as_str())
     }
 
+    /// Returns whether a cell gives no value for a field of this type. An empty text is a value, and so is null for an `Option`.
+    pub fn is_blank(&self, cell: &Cell<'_>, ty: &Type) -> bool {
+        let text = cell.as_str();
+        let is_null = matches!(cell, Cell::Json("null")) || self.is_null(cell, is_text(ty));
+        !json::may_be_null(ty) && if text.trim().is_empty() { !is_text(ty) } else { is_null }
+    }
+
     /// Converts a cell for a field of this type. The JSON encoder checks ranges, lengths and nested values.
     pub fn value(&self, cell: &Cell<'_>, ty: &Type) -> Result<Value, String> {
-        let inner = without_option(ty);
+        let inner = ty.without_option();
         if self.is_null(cell, matches!(inner.shape(), Shape::Text(_))) {
             if json::may_be_null(ty) {
                 return Ok(Value::Null);
@@ -125,7 +132,7 @@ impl Style {
             Shape::Option(some) if !(json::may_be_null(&some.ty) && word.starts_with('{')) => {
                 let is_empty = word.is_empty() && !matches!(some.ty.shape(), Shape::Text(_));
                 let is_null =
-                    is_empty || (!is_text(without_option(&some.ty)) && null_word(word, Some(&some.ty)).is_some());
+                    is_empty || (!is_text(some.ty.without_option()) && null_word(word, Some(&some.ty)).is_some());
                 if is_null { Value::Null } else { self.of_text(text, &some.ty)? }
             }
             Shape::ActorId if word.is_empty() => Value::Null,
@@ -228,10 +235,6 @@ impl Style {
     }
 }
 
-pub fn without_option(ty: &Type) -> &Type {
-    if let Shape::Option(some) = ty.shape() { &some.ty } else { ty }
-}
-
 /// Returns whether any word is a value of the type.
 pub fn is_text(ty: &Type) -> bool {
     matches!(ty.shape(), Shape::Text(_)) && !ty.is_uuid()
@@ -240,7 +243,7 @@ pub fn is_text(ty: &Type) -> bool {
 /// Returns the entry of [`NULLS`] for a word, unless the word names a variant or a float of this type.
 pub fn null_word(word: &str, ty: Option<&Type>) -> Option<&'static str> {
     let null = *NULLS.iter().find(|null| word.eq_ignore_ascii_case(null))?;
-    let is_value = match ty.map(|ty| without_option(ty).shape()) {
+    let is_value = match ty.map(|ty| ty.without_option().shape()) {
         Some(Shape::Enum(of)) => of.variants.iter().any(|variant| variant.name.eq_ignore_ascii_case(word)),
         Some(Shape::Scalar(scalar)) => scalar.is_float() && null == "nan",
         _ => false,

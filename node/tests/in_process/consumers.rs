@@ -60,8 +60,14 @@ pub mod newer {
 
     pub enum Reply {
         Grounded,
-        Flights { count: u32 },
-        Late { seats: u32, minutes: u32 },
+        Flights {
+            count: u32,
+        },
+        Late {
+            #[default(100)]
+            seats: u32,
+            minutes: u32,
+        },
     }
 
     pub fn handle(_state: &mut State, message: Message, ctx: &mut Context) {
@@ -288,7 +294,7 @@ async fn consumers_of_either_version_read_the_events_of_the_other() {
     let client = Client::connect(setup::options(&node, &authority, Role::Client).with::<newer::Actor>()).await.unwrap();
     let batch = next(&mut client.consumer::<newer::Actor>("new").await.unwrap()).await;
     let values: Vec<_> = batch.events().map(|event| event.value().unwrap()).collect();
-    assert_eq!(values, [newer::Reply::Late { seats: 0, minutes: 7 }]);
+    assert_eq!(values, [newer::Reply::Late { seats: 100, minutes: 7 }]);
     client.tell("N8", newer::Message::Departed { delay: 8, seats: 180 }).await.unwrap();
     receive(&mut old, 8..9).await;
     client.tell("N8", newer::Message::Departed { delay: 0, seats: 0 }).await.unwrap();

@@ -277,7 +277,11 @@ pub mod large_basket {
 
     pub enum Message {
         Clear,
-        Order { is_gift: bool, items: Map<u16, u16, 3> },
+        Order {
+            #[default(false)]
+            is_gift: bool,
+            items: Map<u16, u16, 3>,
+        },
     }
 
     pub enum Reply {

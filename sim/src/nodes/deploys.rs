@@ -45,6 +45,8 @@ pub struct Deploy {
     pub edition: usize,
     /// The revision cannot start, and is rolled back.
     pub is_broken: bool,
+    /// A revision that would lose the players' counts is tried first.
+    pub tries_loss: bool,
     pub trouble: Option<Trouble>,
 }
 
@@ -146,12 +148,16 @@ pub fn check_one_revision(world: &World) {
 }
 
 /// Deploys a text, and rolls it back if it is broken.
-pub async fn deploy(world: &Arc<World>, Deploy { edition, is_broken, trouble }: Deploy) {
+pub async fn deploy(world: &Arc<World>, Deploy { edition, is_broken, tries_loss, trouble }: Deploy) {
     let client = connect(world.client_options(true)).await;
     let running = world.newest().and_then(|state| state.current_source());
-    let (layout, edits) = layouts::after(running.as_ref().map_or(FIRST, |source| &source.text));
+    let running = running.as_ref().map_or(FIRST, |source| &source.text);
+    let (layout, edits) = layouts::after(running);
     let text = format!("{} {edition} {layout}", if is_broken { BROKEN } else { "edition" });
     let deploying = async {
+        if tries_loss {
+            deploy_loss(world, &client, format!("lossy {edition} {}", layouts::unlike(running))).await?;
+        }
         if let Some(Trouble { moment: Moment::Before, span, .. }) = trouble {
             sleep(span / 2).await;
         }
@@ -174,6 +180,23 @@ pub async fn deploy(world: &Arc<World>, Deploy { edition, is_broken, trouble }: 
         world.violation(why);
     }
     let _ = client.close().await;
+}
+
+/// Checks that a revision which cannot load the players is refused, before the switch or during it.
+async fn deploy_loss(world: &World, client: &Client, text: String) -> Result<(), String> {
+    let admin = client.admin();
+    let outcome = match admin.deploy(DeploySource::File { file: FILE.into(), text }, Edits::default()).await {
+        Ok(deployed) => admin.await_deploy(deployed.revision.number, WELL_BUDGET).await.map(drop),
+        Err(error) => Err(error),
+    };
+    if world.newest().is_some_and(|state| state.deployment().is_some_and(|it| it.refusal().is_some())) {
+        // The retraction is another revision.
+        world.figures.lock().deploys += 2;
+    }
+    match outcome {
+        Err(error) if error.code() == Code::DataLoss => Ok(()),
+        other => Err(format!("a deploy that loses data came to {other:?}")),
+    }
 }
 
 /// Repeats a deploy that was refused because of a failing node, and checks that exactly one revision was added. Returns why nodes

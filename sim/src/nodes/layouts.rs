@@ -98,3 +98,8 @@ pub fn after(text: &str) -> (u8, Edits) {
         _ => (0, edits(&[], &[("touches", "passes"), ("Kick", "Pass"), ("Kick.more", "left")])),
     }
 }
+
+/// Returns a layout that has another name for the count than that of a text.
+pub fn unlike(text: &str) -> u8 {
+    if layout(text) == 2 { 0 } else { 2 }
+}

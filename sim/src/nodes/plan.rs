@@ -456,7 +456,8 @@ impl Plan {
                 is_cut: r.per_mille(300),
                 span: ms(r.pick(&[50, 4_000])),
             });
-            let deploy = Deploy { edition, is_broken: edition == broken, trouble };
+            let deploy =
+                Deploy { edition, is_broken: edition == broken, tries_loss: !is_disturbed && edition == 2, trouble };
             self.mishaps.push((ms(r.between(50, 300)), Mishap::Deploy(deploy)));
         }
         self

@@ -38,7 +38,7 @@ unsafe impl<S: Plain> Plain for State<S> {
     const HAS_ASKERS: bool = S::HAS_ASKERS;
 
     fn describe() -> Type {
-        let field = |name: &str, offset, ty| Field { name: name.into(), offset, ty };
+        let field = |name: &str, offset, ty| Field::new(name, offset, ty);
         let fields = vec![field("before", 0, S::describe()), field("converted", Self::CONVERTED_AT as u32, Type::U64)];
         Type::Struct(Struct { name: "State".into(), size: Self::SIZE as u32, align: 8, fields })
     }

@@ -135,6 +135,8 @@ fn deploys_survive_a_failure_at_each_step_and_a_node_that_does_not_wait_for_the_
     let of =
         |seed, plant| run(seed, Options { plant, bias: Some(Bias::Deploys), stop_early: true, ..Options::default() });
     assert_eq!([0, 1].map(|seed| assert_passes(of(seed, None)).deploys), [4, 7]);
+    let retracted = assert_passes(of(0, Some(Plant::Node(Failpoint::MissesMisfits))));
+    assert_eq!(retracted.deploys, 6, "the nodes find a loss at the switch, and return to the previous text");
     for (failpoint, expected) in
         [(Failpoint::SwitchesAlone, "passes have counted"), (Failpoint::ReportsStopEarly, "two revisions at once")]
     {

@@ -47,6 +47,22 @@ pub struct Activation {
     pub runs: BTreeMap<NodeNumber, u64>,
 }
 
+/// A node's finding, after its last checkpoints of a switch, that the deployed revision cannot load one of its actors.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retraction {
+    pub node: NodeNumber,
+    /// The deployed revision.
+    pub revision: u32,
+    /// The text and the types that the node has run so far.
+    pub previous: NewRevision,
+    pub types: NodeTypes,
+    /// The reason, for the client of the deploy.
+    pub refusal: String,
+}
+
+/// In [`Deployment::plan`], this precedes the reason for a [`Retraction`]. A plan starts with its length, which is not zero.
+const RETRACTED: [u8; 4] = [0; 4];
+
 /// The record of the last deploy. The agreed state stores this encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deployment {
@@ -56,6 +72,13 @@ pub struct Deployment {
     types: NodeTypes,
     /// The encoded plan, for a client that repeats its request because the switch has closed its connection. It may be empty.
     pub plan: Vec<u8>,
+}
+
+impl Deployment {
+    /// Returns why the deploy was retracted, if it was.
+    pub fn refusal(&self) -> Option<String> {
+        self.plan.strip_prefix(&RETRACTED).map(|text| String::from_utf8_lossy(text).into())
+    }
 }
 
 impl State {
@@ -147,6 +170,23 @@ impl State {
         }
         self.complete_switch();
         Ok(Outcome::Done)
+    }
+
+    /// Returns whether no node can have started the revision yet, because all wait for the node that has found the problem.
+    pub fn may_retract(&self, retraction: &Retraction) -> bool {
+        self.deployed_revision() == Some(retraction.revision) && self.awaits_stop_of(retraction.node)
+    }
+
+    /// Replaces the deployed revision by the previous text, as a rollback does. The nodes keep their steps.
+    pub(in crate::state) fn retract(&mut self, retraction: Retraction) -> Outcome {
+        if let Some(id) = self.deployment().map(|deployment| deployment.id).filter(|_| self.may_retract(&retraction)) {
+            let Retraction { previous, types, refusal, .. } = retraction;
+            let number = self.newest_revision().saturating_add(1);
+            let plan = [&RETRACTED[..], refusal.as_bytes()].concat();
+            self.program.deployed = Some((number, Deployment { id, rollback: Some(number), types, plan }));
+            self.add_revision(number, previous);
+        }
+        Outcome::Done
     }
 
     /// Records a step of a node that takes part in a switch. Steps never go back.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use super::{Member, NodeNumber, State};
-pub use deploy::{Activation, Deployment, NodeTypes, SwitchStep};
+pub use deploy::{Activation, Deployment, NodeTypes, Retraction, SwitchStep};
 pub use lineage::{apply_source, pack_lineage, source_id, unpack_lineage};
 
 const REVISIONS_MAX: usize = 10;

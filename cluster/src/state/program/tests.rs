@@ -231,6 +231,27 @@ fn no_node_is_admitted_until_all_have_stopped_and_then_only_with_the_deployed_te
 }
 
 #[test]
+fn a_deploy_can_be_retracted_only_by_a_node_that_the_others_wait_for() {
+    let mut state = running(&[(1, "old"), (2, "old")]);
+    let new = activation(&state, 7, "new");
+    activate(&mut state, new).unwrap();
+    report(&mut state, 1, SwitchStep::Stopped);
+    let retract = |state: &mut State, node| {
+        let retraction =
+            Retraction { node, revision: 2, previous: text("old"), types: types_of("old"), refusal: "why".into() };
+        state.apply(Command::Retract(Box::new(retraction))).unwrap();
+        (state.deployed_revision(), state.deployment().unwrap().refusal())
+    };
+    assert_eq!(retract(&mut state, 1), (Some(2), None));
+    assert_eq!(retract(&mut state, 2), (Some(3), Some("why".into())));
+    assert_eq!(retract(&mut state, 2).0, Some(3), "a repeated command changes nothing");
+    assert_eq!(restart(&mut state, 1, "old"), Err(Refused::Switching));
+    report(&mut state, 2, SwitchStep::Stopped);
+    assert!(matches!(restart(&mut state, 1, "new"), Err(Refused::NotDeployed(source)) if source.text == "old"));
+    restart(&mut state, 1, "old").unwrap();
+}
+
+#[test]
 fn a_deploy_is_refused_unless_it_is_allowed_and_nothing_has_changed_since_its_checks() {
     let mut state = running(&[(1, "old"), (2, "old")]);
     let (first, second) = (activation(&state, 1, "first"), activation(&state, 2, "second"));

@@ -7,7 +7,7 @@ use ringhold_actor::id::TypeId;
 use ringhold_actor::schema::Schema;
 use serde::{Deserialize, Serialize};
 
-use super::layouts::{FormerMessage, TypeVersions};
+use super::layouts::TypeVersions;
 use super::plan::{Move, Plan};
 use super::program::{Deploy, DeployProgress, Deployed, Program, RevisionSource};
 use crate::numbers::{DeviceNumber, NodeNumber};
@@ -81,8 +81,6 @@ pub enum Request {
     /// The schema with this hash. If the connected node lacks it and `node` is set, it asks a node that runs this layout. If none
     /// does, it asks `node`.
     Schema { node: Option<NodeNumber>, layout_hash: u64 },
-    /// The messages of former versions that have only gained fields since.
-    FormerMessages,
     /// How many queued messages and timers for an actor type the node's newest checkpoints contain.
     StoredMessages(TypeId),
     /// The devices of the cluster that own shards, and do not run.
@@ -142,7 +140,6 @@ pub enum Response {
     /// The encoded details, by the numbers of their letters.
     LetterDetails(BTreeMap<u64, String>),
     Schema(Option<Box<Schema>>),
-    FormerMessages(Vec<FormerMessage>),
     StoredMessages(u64),
     /// The causes, by the numbers of the devices.
     StoppedDevices(BTreeMap<DeviceNumber, String>),

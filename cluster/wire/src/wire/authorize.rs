@@ -191,8 +191,8 @@ mod tests {
             assert!(request.rule().needs == Permission::Observe || is_confined, "it may change anything: {text}");
             assert!(!text.contains("DeadLetters") && !text.starts_with("Busy"), "{text}");
             if let Request::Cluster(request) = request {
-                use admin::Request::{FormerMessages, Schema, TypeVersions};
-                assert!(matches!(request, TypeVersions | Schema { .. } | FormerMessages), "{text}");
+                use admin::Request::{Schema, TypeVersions};
+                assert!(matches!(request, TypeVersions | Schema { .. }), "{text}");
             }
         }
     }

@@ -7,15 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::ActorType;
 
-/// A variant of a former version's message. It is converted by setting the fields that it lacks to zero.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct FormerMessage {
-    pub type_id: TypeId,
-    pub name: String,
-    /// The names of the fields that it had.
-    pub fields: Vec<String>,
-}
-
 /// Version numbers by type and layout hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TypeVersions(BTreeMap<(TypeId, u64), u32>);

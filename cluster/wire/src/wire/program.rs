@@ -1,6 +1,6 @@
 //! The cluster's program: the revisions of the source file that its nodes run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringhold_actor::registry::SourceText;
 use ringhold_actor::schema::lineage::{Change, Edits};
@@ -101,6 +101,8 @@ pub struct TypePlan {
     pub changes: Vec<Change>,
     /// How many actors it had when the nodes checked the revision.
     pub actors: u64,
+    /// The names of the consumers of its events.
+    pub consumers: BTreeSet<String>,
 }
 
 /// How far the nodes have come with the deployed revision.
@@ -108,6 +110,8 @@ pub struct TypePlan {
 pub struct DeployProgress {
     /// `None` if no revision is deployed.
     pub revision: Option<u32>,
+    /// Why the nodes have returned to the previous text during the last switch, if they have.
+    pub refusal: Option<String>,
     /// By the node's name.
     pub nodes: BTreeMap<String, NodeProgress>,
 }

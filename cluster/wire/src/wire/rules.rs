@@ -237,7 +237,6 @@ rules! {
         admin::Request::DeployProgress => admin::Request::Program.rule(),
         admin::Request::TypeVersions => Request::ActorTypes.rule(),
         admin::Request::Schema { .. } => Request::ActorTypes.rule(),
-        admin::Request::FormerMessages => Request::ActorTypes.rule(),
         admin::Request::StoredMessages(_) => Request::Cluster(admin::Request::Disks).rule(),
         admin::Request::StoppedDevices => Request::Cluster(admin::Request::Disks).rule(),
         admin::Request::LetterDetails { .. } => Request::DeadLetters { filter: Default::default(), limit: 0 }.rule(),

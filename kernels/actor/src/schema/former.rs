@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::carry::{Direction, GONE, Misfit, depends_on_values, lost};
+use crate::carry::{Direction, GONE, Misfit, depends_on_values, lost, refuses_every_value};
 use crate::id::{KeyType, unpadded};
 use crate::plain::Plain;
 use crate::registry::ActorType;
+use crate::schema::lineage::{NEEDS_DEFAULTS, first_required, upgraded};
 use crate::schema::{Field, Schema, Type};
 use crate::stack;
 
@@ -192,8 +193,11 @@ impl Step {
             None => {
                 self.direction.convert(&self.from, &self.to, bytes).map_err(|why| match (why, self.function.clone()) {
                     (Misfit::Value { path, why }, _) => NotConverted::Value { path, why },
-                    (Misfit::Layout, Some(function)) => NotConverted::NeedsFunction { of: self.to.name(), function },
-                    (Misfit::Layout, None) => NotConverted::NoCounterpart(self.to.name()),
+                    (_, Some(function)) => NotConverted::NeedsFunction { of: self.to.name(), function },
+                    (Misfit::Variant { path }, None) if !path.is_empty() => {
+                        NotConverted::Value { path, why: "holds a variant that the new type lacks".into() }
+                    }
+                    (_, None) => NotConverted::NoCounterpart(self.to.name()),
                 })
             }
         }
@@ -239,6 +243,7 @@ pub struct Version {
     /// The hash of `schema`.
     pub layout_hash: u64,
     is_retired: bool,
+    is_translated: bool,
     state: Vec<Step>,
     message: Vec<Step>,
     /// From the present reply to that of this version.
@@ -293,7 +298,8 @@ impl Version {
             let mut named = |step: Option<Step>, part: Part| {
                 let step = step?;
                 let function = part.function(former.version, later[part as usize].replace(former.version));
-                Some(Step { function: Some(function), ..step })
+                let direction = if part == Part::Message { Direction::Strict } else { step.direction };
+                Some(Step { function: Some(function), direction, ..step })
             };
             let next = versions.last();
             let is_retired = former.is_retired || next.is_some_and(|next| next.is_retired);
@@ -320,6 +326,7 @@ impl Version {
                 schema,
                 layout_hash,
                 is_retired,
+                is_translated: false,
                 state,
                 message,
                 reply,
@@ -339,6 +346,7 @@ impl Version {
             layout_hash: schema.layout_hash(),
             schema,
             is_retired: true,
+            is_translated: false,
             state: needed(Step::by_names(view.state.clone(), fields.state)),
             message: needed(Step::by_names(view.message.clone(), fields.message)),
             reply: needed(Step::back(fields.reply, view.reply.clone())),
@@ -347,16 +355,31 @@ impl Version {
         }
     }
 
+    /// Treats a declared version as the layout of an early [translation](super::translated).
+    #[doc(hidden)]
+    pub fn set_translated(&mut self) {
+        self.is_translated = true;
+        for (steps, part) in [(&mut self.state, Part::State), (&mut self.message, Part::Message)] {
+            for step in steps {
+                step.from = upgraded(&step.from, &step.to, part);
+            }
+        }
+    }
+
+    pub(super) fn is_translated(&self) -> bool {
+        self.is_translated
+    }
+
     /// Returns whether a deploy has replaced this layout. The numbers of such versions have no order.
     #[doc(hidden)]
     pub fn is_direct(&self) -> bool {
         self.view.is_some()
     }
 
-    /// Returns false if a deploy has replaced this layout while it had no actors, with one that could not hold their states.
+    /// Returns false if a deploy has replaced this layout while it had no actors, with one that can hold no such state.
     #[doc(hidden)]
     pub fn converts_states(&self) -> bool {
-        !self.is_direct() || self.state.iter().all(|step| Part::State.lost(&step.from, &step.to).is_none())
+        self.view.as_ref().is_none_or(|view| !refuses_every_value(&view.state))
     }
 
     /// Returns whether the conversion of a state can fail because of its values.
@@ -391,6 +414,13 @@ impl Version {
             let step = step.filter(|step| step.convert.is_none())?;
             Some((part.lost(&step.from, &step.to)?, step.function.clone()?))
         })
+    }
+
+    /// If a client of this version would send a message without a field that is needed now, describes that field and the remedies.
+    pub(crate) fn incomplete_message(&self) -> Option<(String, String)> {
+        let step = self.message.first().filter(|step| step.convert.is_none() && !self.is_retired)?;
+        let added = first_required(&step.from, &step.to)?;
+        Some((format!("it {added}"), format!("`#[default(..)]` before that field, or {}", step.function.as_ref()?)))
     }
 
     /// Converts a state of this version to the present version.
@@ -446,7 +476,8 @@ impl Version {
         if self.schema.reply != *later && self.reply.iter().any(|step| step.convert.is_some()) {
             return Err(NotConverted::NoCounterpart(later.name()));
         }
-        let step = if self.is_direct() { Step::back } else { Step::by_names };
+        let needs_defaults = self.view.as_ref().is_none_or(|view| view.name == NEEDS_DEFAULTS);
+        let step = if needs_defaults { Step::back } else { Step::by_names };
         step(self.fields().reply, later.clone()).run(reply)
     }
 

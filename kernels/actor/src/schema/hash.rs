@@ -14,7 +14,7 @@ use crate::id::fnv1a;
 impl Schema {
     /// Hashes every name, type, size and offset. Two builds can exchange this type's messages exactly when their hashes are equal.
     ///
-    /// The documentation and the number of threads are not part of the hash.
+    /// The documentation, the defaults and the number of threads are not part of the hash.
     pub fn layout_hash(&self) -> u64 {
         let [state, message, reply] = [&self.state, &self.message, &self.reply].map(type_text);
         fnv1a(format!("{} {state} {message} {reply}", self.name).as_bytes())
@@ -54,7 +54,7 @@ fn type_text(ty: &Type) -> String {
     }
 }
 
-fn field_text(Field { name, offset, ty }: &Field) -> String {
+fn field_text(Field { name, offset, ty, .. }: &Field) -> String {
     format!("Field {{ name: {}, offset: {offset}, ty: {} }}", quoted(name), type_text(ty))
 }
 

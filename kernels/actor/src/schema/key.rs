@@ -102,7 +102,7 @@ mod tests {
             name: "account".into(),
             about: String::new(),
             threads_per_actor: 1,
-            state: Type::structure(STATE, 8, 8, &[("cents", 0, u64::describe)]),
+            state: Type::structure(STATE, 8, 8, &[("cents", 0, u64::describe, None)]),
             message: Type::enumeration("Message", 4, 4, &[("Read", &[])]),
             reply: Type::enumeration("Reply", 4, 4, &[("Nothing", &[])]),
         }

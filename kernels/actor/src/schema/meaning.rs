@@ -5,6 +5,7 @@
 //! into each other share an encoding: a decimal means its text, a date its midnight, and a set a map to `true`.
 
 use super::{Collection, Field, Scalar, ScalarValue, Schema, Shape, Type};
+use crate::carry::carry;
 use crate::decimal::Decimal;
 use crate::id::{ActorId, unpadded};
 use crate::plain::Plain;
@@ -18,7 +19,7 @@ impl Schema {
     }
 
     /// Like [`Schema::write_meaning`]. If the message was [carried](super::carry) over from the layout `then`, the result is the
-    /// original's meaning: the parts that were added as zeros are left out.
+    /// original's meaning: the parts that were added are left out, unless they differ from their defaults.
     #[doc(hidden)]
     pub fn write_meaning_as_in(&self, then: &Schema, message: &[u8], out: &mut Vec<u8>) {
         if message.len() != self.message.size() || !self.message.accepts(message) {
@@ -35,6 +36,12 @@ impl Schema {
 
 /// Appends a valid value of the type `ty`, which was `then` before.
 pub(super) fn write(ty: &Type, then: &Type, bytes: &[u8], out: &mut Vec<u8>) {
+    if !std::ptr::eq(ty, then)
+        && has_other_encoding(ty, then)
+        && let Some(original) = carry(ty, then, bytes)
+    {
+        return write(then, then, &original, out);
+    }
     match ty.shape() {
         Shape::Scalar(scalar) => write_scalar(scalar, then, bytes, out),
         Shape::Time(Kind::Date) => {
@@ -80,13 +87,25 @@ pub(super) fn write(ty: &Type, then: &Type, bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
+/// Returns whether a value has become optional or another kind of number, or the reverse.
+fn has_other_encoding(ty: &Type, then: &Type) -> bool {
+    let is_integer = |ty: &Type| ty.scalar().is_some_and(|scalar| scalar.range().is_some());
+    ty.is_option() != then.is_option() || is_integer(ty) != is_integer(then)
+}
+
+fn is_initial(field: &Field, value: &[u8]) -> bool {
+    let mut initial = vec![0; value.len()];
+    field.write_initial(&mut initial);
+    initial == value
+}
+
 fn write_fields(fields: &[Field], then: &[Field], bytes: &[u8], out: &mut Vec<u8>) {
     let mut by_name: Vec<&Field> = fields.iter().collect();
     by_name.sort_unstable_by_key(|field| &field.name);
     for field in by_name {
         let value = &bytes[field.offset as usize..][..field.ty.size()];
         let former = then.iter().find(|former| former.name == field.name);
-        let is_added = former.is_none() && is_zero(value);
+        let is_added = former.is_none() && is_initial(field, value);
         let is_none = field.ty.is_option() && tag(value) == 0;
         if !is_added && !is_none {
             write_bytes(field.name.as_bytes(), out);

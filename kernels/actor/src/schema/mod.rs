@@ -1,6 +1,7 @@
 //! Describes actor types as data, so that their values can be checked, converted and printed.
 
 pub mod carry;
+mod field;
 pub mod former;
 mod hash;
 pub mod json;
@@ -10,6 +11,8 @@ pub mod lineage;
 mod meaning;
 mod scalar;
 mod shape;
+#[doc(hidden)]
+pub mod translated;
 mod validity;
 
 use std::cell::Cell;
@@ -18,6 +21,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::id::{ActorId, TypeId};
 
+pub use field::Field;
 pub use scalar::{Scalar, ScalarValue};
 pub use shape::{Collection, Shape};
 
@@ -89,18 +93,6 @@ pub struct Struct {
     pub fields: Vec<Field>,
 }
 
-/// A field of a struct or of an enum's variant.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Field {
-    /// The name, or the position if the field is unnamed.
-    pub name: String,
-    /// The offset from the start of the enclosing struct or enum.
-    pub offset: u32,
-    /// The field's type.
-    #[serde(deserialize_with = "nested")]
-    pub ty: Type,
-}
-
 /// An enum: a u32 tag (the variant's index) at offset 0, followed by the fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enum {
@@ -147,9 +139,9 @@ impl Schema {
     }
 }
 
-/// A field in the macro's output: its name, its offset, and the function that describes its type.
+/// A field in the macro's output: its name, its offset, the function that describes its type, and its default.
 #[doc(hidden)]
-pub type FieldOf = (&'static str, u32, fn() -> Type);
+pub type FieldOf = (&'static str, u32, fn() -> Type, Option<&'static [u8]>);
 
 /// The name of the only field of `Some`, `Ok` and `Err`, of a text's bytes, and of a time or a decimal. No user-defined field has this name.
 pub const HELD: &str = "0";
@@ -159,8 +151,11 @@ pub const HELD: &str = "0";
 pub type VariantOf = (&'static str, &'static [FieldOf]);
 
 fn fields_of(fields: &[FieldOf]) -> Vec<Field> {
-    let fields = fields.iter().map(|(name, offset, ty)| Field { name: (*name).into(), offset: *offset, ty: ty() });
-    fields.collect()
+    let field = |(name, offset, ty, default): &FieldOf| Field {
+        default: default.map(Vec::from),
+        ..Field::new(*name, *offset, ty())
+    };
+    fields.iter().map(field).collect()
 }
 
 impl Type {

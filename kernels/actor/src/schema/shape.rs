@@ -83,6 +83,16 @@ impl Type {
         })
     }
 
+    /// Returns whether this is a tuple or a user-defined struct.
+    pub(super) fn is_record(&self) -> bool {
+        matches!(self.shape(), Shape::Tuple(_) | Shape::Struct(_))
+    }
+
+    /// Returns the type that an `Option` holds, or else this type.
+    pub fn without_option(&self) -> &Type {
+        if let Shape::Option(some) = self.shape() { &some.ty } else { self }
+    }
+
     /// Returns whether this is an `Option`.
     pub fn is_option(&self) -> bool {
         matches!(self.shape(), Shape::Option(_))
@@ -92,7 +102,7 @@ impl Type {
 impl Struct {
     fn shape(&self) -> Shape<'_> {
         let built_in = match &self.fields[..] {
-            [Field { name, ty: Type::I64, offset: 0 }] if name == HELD => {
+            [Field { name, ty: Type::I64, offset: 0, .. }] if name == HELD => {
                 let kinds = [time::Kind::Timestamp, time::Kind::Duration, time::Kind::Date];
                 kinds.into_iter().find(|kind| kind.name() == self.name).map(Shape::Time)
             }
@@ -215,11 +225,11 @@ mod tests {
     #[test]
     fn a_user_type_with_a_similar_name_is_an_ordinary_struct_or_enum() {
         for name in ["Text", "Ring", "Map", "Set", "Decimal", "Date", "Texture"] {
-            assert!(matches!(Type::structure(name, 1, 1, &[("0", 0, u8::describe)]).shape(), Shape::Struct(_)));
+            assert!(matches!(Type::structure(name, 1, 1, &[("0", 0, u8::describe, None)]).shape(), Shape::Struct(_)));
         }
-        let own = Type::structure("Duration", 8, 8, &[("micros", 0, i64::describe)]);
+        let own = Type::structure("Duration", 8, 8, &[("micros", 0, i64::describe, None)]);
         assert!(matches!(own.shape(), Shape::Struct(_)));
-        let options = Type::enumeration("Options", 8, 4, &[("None", &[]), ("Some", &[("0", 4, u8::describe)])]);
+        let options = Type::enumeration("Options", 8, 4, &[("None", &[]), ("Some", &[("0", 4, u8::describe, None)])]);
         assert!(matches!(options.shape(), Shape::Enum(_)));
     }
 }

@@ -107,6 +107,15 @@ pub unsafe fn write_zeros<T: Plain>(to: *mut T) {
     }
 }
 
+/// Writes the [initial value](schema::Type::initial) to `to`, in place.
+///
+/// # Safety
+/// `to` is aligned and valid for writes.
+pub unsafe fn write_initial<T: Plain>(to: *mut T) {
+    // SAFETY: the caller's, and the bytes have the type's size.
+    assert!(unsafe { T::read_into(T::describe().initial().as_ptr(), to) }, "the initial value is one of its type");
+}
+
 macro_rules! plain_integer {
     ($($type:ident $kind:ident),*) => {$(
         // SAFETY: integers have no padding, and every pattern is a value.
@@ -272,7 +281,7 @@ const TAG_BYTES: usize = 4;
 
 /// Describes `Some`, `Ok` or `Err` with its contents. For `()` it has no field.
 fn variant<T: Plain>(name: &str, align: usize) -> schema::Variant {
-    let held = schema::Field { name: schema::HELD.into(), offset: held_at(align) as u32, ty: T::describe() };
+    let held = schema::Field::new(schema::HELD, held_at(align) as u32, T::describe());
     let is_nothing = std::any::TypeId::of::<T>() == std::any::TypeId::of::<()>();
     schema::Variant { name: name.into(), fields: if is_nothing { Vec::new() } else { vec![held] } }
 }
@@ -381,7 +390,7 @@ macro_rules! plain_tuple {
                 $(
                     let (at, ty) = (end.next_multiple_of($item::ALIGN), $item::describe());
                     names.push(ty.name());
-                    fields.push(schema::Field { name: stringify!($index).into(), offset: at as u32, ty });
+                    fields.push(schema::Field::new(stringify!($index), at as u32, ty));
                     end = at + $item::SIZE;
                 )*
                 let name = format!("({})", names.join(", "));

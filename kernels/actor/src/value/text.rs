@@ -106,7 +106,7 @@ unsafe impl<const N: usize> Plain for Text<N> {
     const SIZE: usize = N;
     const ALIGN: usize = 1;
     fn describe() -> schema::Type {
-        let bytes = (schema::HELD, 0, <[u8; N]>::describe as fn() -> schema::Type);
+        let bytes = (schema::HELD, 0, <[u8; N]>::describe as fn() -> schema::Type, None);
         schema::Type::structure(&format!("Text<{N}>"), N as u32, 1, &[bytes])
     }
     #[inline(always)]

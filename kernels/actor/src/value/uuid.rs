@@ -93,7 +93,7 @@ unsafe impl Plain for Uuid {
     const SIZE: usize = BYTES;
     const ALIGN: usize = 1;
     fn describe() -> schema::Type {
-        let bytes = (schema::HELD, 0, <[u8; BYTES]>::describe as fn() -> schema::Type);
+        let bytes = (schema::HELD, 0, <[u8; BYTES]>::describe as fn() -> schema::Type, None);
         schema::Type::structure(SCHEMA_NAME, BYTES as u32, 1, &[bytes])
     }
     #[inline(always)]

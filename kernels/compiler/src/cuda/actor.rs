@@ -1,6 +1,6 @@
 //! The C++ struct `Actor`, over which a device's worker is a template. It runs the handler, and undoes it after a fault.
 
-use super::names;
+use super::{defaults, names};
 use crate::ir::{Module, ParamKind, Pass, Ty};
 use crate::layout;
 use crate::undo::Plan;
@@ -94,6 +94,8 @@ pub fn emit(module: &Module, plan: &Plan, spare: &Spare, functions: &str) -> Str
     let Spare { askers, journal_bytes, shadow_bytes, .. } = spare;
     let (may_overflow, spare_bytes, spare_in_slot) = (*shadow_bytes > 0, spare.bytes(), spare.in_slot_bytes() > 0);
     let run = handler(module, plan).join("\n        ");
+    let defaults: String = defaults::statements(module).iter().map(|line| format!("\n        {line}")).collect();
+    let has_defaults = !defaults.is_empty();
     let Entry { stored, received, parameters, prologue } = Entry::of(module, &state, &message);
     format!(
         "namespace {namespace} {{
@@ -111,6 +113,10 @@ typedef rh::Journal<{state}, {journal_bytes}u, {may_overflow}> Journal;
     static constexpr rh::u32 state_askers_max = {askers}u;
     static constexpr rh::u32 spare_bytes = {spare_bytes}u;
     static constexpr bool spare_in_slot = {spare_in_slot};
+    static constexpr bool has_defaults = {has_defaults};
+    RH_FN_MEMBER void write_defaults(rh::u8* state) {{
+        (void)state;{defaults}
+    }}
     template <class Context>
     RH_FN_MEMBER rh::Fault handle({parameters}, rh::u8* spare) {{{prologue}
         rh::check_context<Message, Reply>(context, context);

@@ -5,6 +5,7 @@
 //! order, and the remaining C++ expressions have no side effects.
 
 mod actor;
+mod defaults;
 mod lower;
 mod names;
 mod outlining;

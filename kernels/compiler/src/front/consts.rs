@@ -123,7 +123,12 @@ impl World<'_> {
             );
             return None;
         }
-        let value = Checker::constant(self, &item.expr, &ty)?;
+        self.fold(&item.expr, &ty)
+    }
+
+    /// Checks and evaluates a constant expression of this type.
+    pub fn fold(&self, e: &syn::Expr, ty: &Type) -> Option<(Ty, Value)> {
+        let value = Checker::constant(self, e, ty)?;
         Some((value.ty.clone(), Evaluator::new(self.errors).expr(&value)?))
     }
 

@@ -201,7 +201,7 @@ mod tests {
     }
 
     fn field(name: &str, ty: Ty) -> Field {
-        Field { ident: ident(name), vis: syn::Visibility::Inherited, docs: Vec::new(), ty }
+        Field { ident: ident(name), vis: syn::Visibility::Inherited, docs: Vec::new(), ty, default: None }
     }
 
     fn known() -> Known {

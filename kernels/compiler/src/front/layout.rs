@@ -98,7 +98,7 @@ fn fields(world: &World, fields: &Fields) -> Vec<Field> {
             ty if !world.is_declared(&ty) => Ty::Unit,
             ty => world.settle(&Vars::default(), &ty).unwrap_or(Ty::Unit),
         };
-        Some(Field { ident, vis: field.vis.clone(), docs: kept(&field.attrs), ty })
+        Some(Field { ident, vis: field.vis.clone(), docs: kept(&field.attrs), ty, default: None })
     };
     fields.iter().filter_map(field).collect()
 }

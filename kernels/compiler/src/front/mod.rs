@@ -26,6 +26,7 @@ mod context;
 mod control;
 mod dates;
 mod decimals;
+mod defaults;
 mod errors;
 mod exhaustive;
 mod expr;

@@ -33,6 +33,13 @@ impl<'s> Visit<'s> for Attributes<'_> {
         self.in_body = around;
     }
 
+    fn visit_field(&mut self, field: &'s syn::Field) {
+        for attr in field.attrs.iter().filter(|attr| !attr.path().is_ident("default")) {
+            self.visit_attribute(attr);
+        }
+        self.visit_type(&field.ty);
+    }
+
     fn visit_attribute(&mut self, attr: &'s Attribute) {
         if self.in_body && is_lint_level(attr) {
             return self.errors.at(attr, "lint attributes are not supported inside a function: put them above it");
@@ -46,6 +53,7 @@ impl<'s> Visit<'s> for Attributes<'_> {
             attr,
             match name.as_str() {
                 "derive" => "`derive` is not supported: remove it; Ringhold derives Clone, Copy, Debug and PartialEq automatically".to_owned(),
+                "default" => "only a field can have a default: remove this. An enum starts as its first variant".to_owned(),
                 "repr" => "`repr` is not supported: remove it; Ringhold gives every type the C layout".to_owned(),
                 "cfg" | "cfg_attr" => {
                     "conditional compilation is not supported inside an actor: remove this attribute, or put it above `#[ringhold::actor]`".to_owned()

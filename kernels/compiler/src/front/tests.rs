@@ -270,3 +270,26 @@ fn a_text_key_is_declared_and_never_becomes_a_bare_id() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn a_default_must_be_a_constant_that_fits_its_field() {
+    for (field, expected) in [
+        (quote!(#[default(256)] pub a: u8), "256"),
+        (quote!(#[default("long")] pub a: Text<3>), "3"),
+        (quote!(#[default(one())] pub a: u8), "constant"),
+        (quote!(#[default = 1] pub a: u8), "in parentheses"),
+        (quote!(#[default(1)] #[default(1)] pub a: u8), "two defaults"),
+        (quote!(#[default([1, 2, 3])] pub a: Ring<u8, 2>), "more than 2 entries"),
+        (quote!(#[default([1, 1])] pub a: Set<u8, 2>), "twice"),
+        (quote!(#[default([1])] pub a: Map<u8, u8, 2>), "`(key, value)`"),
+        (quote!(#[default(Ring::new())] pub a: Ring<u8, 2>), "as an array"),
+        (quote!(#[default("1,5")] pub a: Decimal), "invalid decimal"),
+        (quote!(#[default("1e100000")] pub a: Decimal), "invalid decimal"),
+        (quote!(#[default("1")] pub a: Uuid), "write a UUID"),
+    ] {
+        let Err(errors) = module(quote!(pub struct Extra { #field } fn one() -> u8 { 1 }), quote!()) else {
+            panic!("accepted: {field}");
+        };
+        assert!(messages(&errors).concat().contains(expected), "{field}: {:?}", messages(&errors));
+    }
+}

@@ -172,6 +172,7 @@ impl<'a> World<'a> {
                 None => world.sign(item),
             }
         }
+        super::defaults::declare(&mut world, declared);
         world
     }
 
@@ -248,6 +249,7 @@ impl<'a> World<'a> {
             vis: syn::Visibility::Inherited,
             docs: Vec::new(),
             ty: ty.clone(),
+            default: None,
         };
         let variant = |name: &str, holds: Option<&Ty>| Variant {
             ident: format_ident!("{name}"),

@@ -25,7 +25,16 @@ pub fn emit(module: &Module) -> TokenStream {
 /// Emits `Default` for the state, which returns the state of a new actor.
 pub fn default_state(module: &Module, id: usize) -> TokenStream {
     let state = &module.structs[id].ident;
-    let zeros = if layout::is_c(module, &Ty::Struct(id)) {
+    let initial = if layout::has_defaults(module, &Ty::Struct(id)) {
+        quote! {
+            let mut state = ::core::mem::MaybeUninit::uninit();
+            // SAFETY: the call initializes the state.
+            unsafe {
+                ::ringhold::rt::write_initial(state.as_mut_ptr());
+                state.assume_init()
+            }
+        }
+    } else if layout::is_c(module, &Ty::Struct(id)) {
         quote! {
             // SAFETY: zero bytes are a valid value of every type that has the C layout.
             unsafe { ::core::mem::zeroed() }
@@ -35,10 +44,10 @@ pub fn default_state(module: &Module, id: usize) -> TokenStream {
     };
     quote! {
         impl ::core::default::Default for #state {
-            /// Returns the state of a new actor, which is all zeros.
+            /// Returns the state of a new actor.
             #[inline]
             fn default() -> Self {
-                #zeros
+                #initial
             }
         }
     }
@@ -405,7 +414,10 @@ fn declare_fields(module: &Module, fields: &[Field], with_vis: bool) -> TokenStr
 fn describe_fields(module: &Module, fields: &[Field], offsets: &[u64]) -> TokenStream {
     let fields = fields.iter().zip(offsets).map(|(field, offset)| {
         let (name, offset, ty) = (plain_name(&field.ident), bytes(*offset), ty(module, &field.ty));
-        quote!((#name, #offset, <#ty as ::ringhold::rt::Plain>::describe))
+        let default = field.default.as_deref().map(Literal::byte_string);
+        let default =
+            default.map_or(quote!(::core::option::Option::None), |it| quote!(::core::option::Option::Some(#it)));
+        quote!((#name, #offset, <#ty as ::ringhold::rt::Plain>::describe, #default))
     });
     quote!(&[#(#fields),*])
 }

@@ -7,6 +7,7 @@ use crate::check;
 #[ringhold::shared]
 mod units {
     pub struct Price {
+        #[default(99)]
         pub cents: u64,
         pub class: u8,
     }
@@ -29,6 +30,7 @@ pub mod kinds {
         pub ids: (ActorId, Asker, Timer, Uuid),
         pub times: [(Timestamp, Duration); 2],
         pub exact: (Decimal, Date, Set<(u8, Date), 3>),
+        #[default([None, Some("abc")])]
         pub ring: Ring<Option<Text<5>>, 3>,
         pub map: Map<u8, [Price; 2], 3>,
         pub results: (Result<(), u8>, Result<u64, ()>, Option<()>, Result<u16, Side>, (u8, ())),
@@ -100,4 +102,16 @@ fn schemas_and_former_versions_equal_the_macros() {
         let formers: Vec<_> = compiled.formers.iter().map(|former| (former.version, former.layout_hash)).collect();
         assert_eq!(declared.formers, formers);
     }
+}
+
+#[test]
+fn only_a_translation_may_declare_a_version_whose_none_stood_for_the_default() {
+    let source = "#[ringhold::actor(version = 2)] pub mod till {
+        pub struct State { #[default(500)] pub limit: i64 }
+        pub enum Message { Read }
+        pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+        pub mod v1 { pub struct State { pub limit: Option<i64> } }
+    }";
+    assert!(check(source).unwrap_err().problems[0].message.contains("was Option<i64> and is i64"));
+    assert!(check(&format!("//@ cause overflow = OverflowError\n{source}")).is_ok());
 }

@@ -132,7 +132,9 @@ const SLOTS_AHEAD: usize = 32;
 impl Table {
     /// Creates an empty table for the registered types.
     pub fn new(registry: &Registry) -> Table {
-        Table::of(registry.types().iter().map(|t| Slab::new(t.state_bytes, t.begin)).collect())
+        Table::of(
+            registry.types().iter().map(|t| Slab::new(t.state_bytes, t.initial.clone().zip(Some(t.load)))).collect(),
+        )
     }
 
     fn of(slabs: Vec<Slab>) -> Table {
@@ -267,8 +269,8 @@ impl Table {
             (*slot.as_ptr()).key = id.key;
             (*slot.as_ptr()).type_id = id.type_id;
             (*slot.as_ptr()).type_index = type_index as u32;
-            if let Some(begin) = self.slabs[type_index].begin {
-                begin(state_of(slot));
+            if let Some((initial, load)) = &self.slabs[type_index].initial {
+                assert!(load(initial.as_ptr(), state_of(slot)), "the initial state is a value of its type");
             }
         }
         self.len += 1;

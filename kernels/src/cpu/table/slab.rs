@@ -2,9 +2,10 @@
 
 use std::alloc::{Layout, alloc_zeroed, dealloc};
 use std::ptr::NonNull;
+use std::sync::Arc;
 
 use ringhold_actor::id::TypeId;
-use ringhold_actor::registry::Begin;
+use ringhold_actor::registry::Load;
 
 use super::index::POINTER;
 use super::{SLOT_BYTES, Slot};
@@ -27,7 +28,8 @@ pub struct Slab {
     /// Free slots in all chunks, and chunks that have only free slots.
     pub free: usize,
     pub empty: usize,
-    pub begin: Option<Begin>,
+    /// The encoded state of a new actor and its decoder, unless that state is zeroed memory.
+    pub initial: Option<(Arc<[u8]>, Load)>,
     /// The source of chunks once the slab is large.
     huge: Blocks,
 }
@@ -54,10 +56,10 @@ fn chunk_bytes(slot_bytes: usize) -> usize {
 }
 
 impl Slab {
-    pub fn new(state_bytes: usize, begin: Option<Begin>) -> Slab {
+    pub fn new(state_bytes: usize, initial: Option<(Arc<[u8]>, Load)>) -> Slab {
         let slot_bytes = (SLOT_BYTES + state_bytes).next_multiple_of(8);
         let huge = Blocks::new(chunk_bytes(slot_bytes));
-        Slab { slot_bytes, chunks: Vec::new(), newest: None, open: None, free: 0, empty: 0, begin, huge }
+        Slab { slot_bytes, chunks: Vec::new(), newest: None, open: None, free: 0, empty: 0, initial, huge }
     }
 
     fn layout(&self) -> Layout {

@@ -1,13 +1,12 @@
 //! Answers queries about the former layouts of actor types, and about the data that a change of layout would meet.
 
-use ringhold_actor::former::{NotConverted, Version};
 use ringhold_actor::id::TypeId;
-use ringhold_actor::registry::{ActorType, Registry};
-use ringhold_actor::schema::{Schema, Type, Variant};
+use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::Schema;
 use ringhold_cluster::state::NodeNumber;
 use ringhold_storage::checkpoints;
 use ringhold_wire::wire::admin::{Request, Response};
-use ringhold_wire::wire::{Code, Failed, FormerMessage, TypeVersions};
+use ringhold_wire::wire::{Code, Failed, TypeVersions};
 
 use super::{Admin, peers};
 
@@ -65,80 +64,4 @@ pub(super) fn versions(registry: &Registry) -> TypeVersions {
         versions.insert(of.type_id, of.layout_hash, of.version);
     }
     versions
-}
-
-/// Lists the messages that have gained fields, and that the node converts by setting those to zero.
-pub(super) fn former_messages(registry: &Registry) -> Vec<FormerMessage> {
-    let mut found = Vec::new();
-    for now in registry.types() {
-        for former in now.formers.iter().filter(|former| !former.changes_messages()) {
-            for (tag, variant) in (0u32..).zip(variants(&former.schema.message)) {
-                if has_grown(variant, now) && converts(former, tag) {
-                    let fields = variant.fields.iter().map(|field| field.name.clone()).collect();
-                    let message = FormerMessage { type_id: now.type_id, name: variant.name.clone(), fields };
-                    found.push(message);
-                }
-            }
-        }
-    }
-    found.sort();
-    found.dedup();
-    found
-}
-
-fn variants(message: &Type) -> &[Variant] {
-    match message {
-        Type::Enum(message) => &message.variants,
-        _ => &[],
-    }
-}
-
-fn has_grown(then: &Variant, now: &ActorType) -> bool {
-    variants(&now.schema.message).iter().any(|now| now.name == then.name && now.fields.len() > then.fields.len())
-}
-
-/// Whether every version in between has a counterpart of this variant.
-fn converts(former: &Version, tag: u32) -> bool {
-    let mut message = vec![0; former.schema.message.size()];
-    message[..4].copy_from_slice(&tag.to_le_bytes());
-    matches!(former.message(&message), Ok(_) | Err(NotConverted::Value { .. }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[ringhold::actor(version = 3)]
-    pub mod till {
-        pub struct State {}
-        pub enum Message {
-            Pay { cents: i64, tip: i64, note: u8 },
-            Refund { cents: i64, fee: i64 },
-            Close,
-        }
-        pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
-        pub mod v2 {
-            pub enum Message {
-                Pay { cents: i64, tip: i64 },
-                Close,
-            }
-        }
-        #[retired]
-        pub mod v1 {
-            pub enum Message {
-                Close,
-                Pay { cents: i64 },
-                Refund { cents: i64 },
-            }
-        }
-    }
-
-    #[test]
-    fn a_message_that_was_removed_in_between_has_not_merely_gained_fields() {
-        let mut registry = Registry::new();
-        registry.register::<till::Actor>().unwrap();
-        let found: Vec<String> =
-            former_messages(&registry).iter().map(|of| format!("{}({})", of.name, of.fields.join(", "))).collect();
-        assert_eq!(found, ["Pay(cents)", "Pay(cents, tip)"]);
-    }
 }

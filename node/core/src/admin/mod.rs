@@ -25,7 +25,7 @@ pub mod audit;
 mod balancing;
 mod cluster;
 mod consumers;
-mod deploy;
+pub(crate) mod deploy;
 mod disks;
 mod layouts;
 mod letters;

@@ -62,9 +62,6 @@ impl Admin {
                 self.letters.details(numbers).await.map(admin::Response::LetterDetails)
             }
             admin::Request::Schema { node, layout_hash } => self.find_schema(node, layout_hash).await,
-            admin::Request::FormerMessages => {
-                Ok(admin::Response::FormerMessages(layouts::former_messages(&self.router.registry)))
-            }
             admin::Request::StoredMessages(of) => self.stored_messages(of).await.map(admin::Response::StoredMessages),
             admin::Request::StoppedDevices => Ok(admin::Response::StoppedDevices(self.stopped_devices().await)),
             admin::Request::Remove { node } => self.remove(cluster, node).await,

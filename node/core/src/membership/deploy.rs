@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringhold_actor::registry::SourceText;
 use ringhold_actor::schema::lineage::{Change, Edits};
-use ringhold_cluster::state::{Command, NewRevision, NodeNumber, NodeTypes, State, SwitchStep};
+use ringhold_cluster::state::{Command, NewRevision, NodeNumber, NodeTypes, Retraction, State, SwitchStep};
 use ringhold_wire::network::{BoxFuture, on_control_runtime};
 use ringhold_wire::wire::program::NodeProgress;
 use ringhold_wire::wire::{Code, Failed};
@@ -62,12 +62,14 @@ pub struct Checked {
     pub misfits: BTreeMap<String, Misfits>,
 }
 
-/// The actors of a type that a deploy cannot convert because of their values.
+/// The actors of a type that a deploy cannot convert.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Misfits {
     pub count: u64,
-    /// Names one of them, and its value.
-    pub example: String,
+    /// Names one of them.
+    pub actor: String,
+    /// Describes its value that does not fit. `None` if it has a field that is gone.
+    pub why: Option<String>,
 }
 
 /// Answers the coordinator of a deploy.
@@ -140,6 +142,15 @@ impl Cluster {
             // The command is idempotent, and the state shows its outcome.
             let _ = self.control().propose(command, ATTEMPT_TIMEOUT).await;
             let _ = timeout(RETRY_INTERVAL, self.until(has_reached)).await;
+        }
+    }
+
+    /// Returns once the revision has been replaced, or the other nodes have stopped waiting for this one.
+    pub(crate) async fn retract(&self, retraction: Retraction) {
+        let is_over = |state: &State| !state.may_retract(&retraction);
+        while !is_over(&self.state()) {
+            let _ = self.control().propose(Command::Retract(Box::new(retraction.clone())), ATTEMPT_TIMEOUT).await;
+            let _ = timeout(RETRY_INTERVAL, self.until(is_over)).await;
         }
     }
 

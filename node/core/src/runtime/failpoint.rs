@@ -64,6 +64,8 @@ ringhold_cluster::failpoints! {
         SwitchesAlone,
         /// In a deploy, a node reports that it has stopped while its devices still run.
         ReportsStopEarly,
+        /// The checks before a deploy miss the actors that it cannot convert, as if those were written just afterwards.
+        MissesMisfits,
         /// A tell becomes a dead letter if its queue has been full for `queues.refuse_after`.
         RefusesTellsWhenBusy,
         /// A tell becomes a dead letter if its stopping node has no room for it.

@@ -86,9 +86,7 @@ pub(super) async fn request(
         | Request::Devices
         | Request::Health
         | Request::ActorTypes
-        | Request::Cluster(admin::Request::TypeVersions | admin::Request::FormerMessages) => {
-            shared.services().requests.request(request).await
-        }
+        | Request::Cluster(admin::Request::TypeVersions) => shared.services().requests.request(request).await,
         Request::Tenancy => Response::Tenancy(shared.services().catalog.tenancy(session.tenant())),
         Request::Audit { issued_only, limit } => audit_lines(shared, issued_only, limit).await,
         Request::Owners => Response::Owners(shared.services().ingress.owners()),

@@ -1,6 +1,6 @@
 //! JSON Schemas of the values of actors, as [`ringhold_actor::json`] writes them.
 
-use ringhold_actor::json::may_be_null;
+use ringhold_actor::json::{TypeNames, from_bytes, may_be_null};
 use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type};
 use ringhold_actor::time;
 use serde_json::{Map, Value, json};
@@ -109,7 +109,15 @@ impl Schemas {
     }
 
     fn fields(&mut self, actor: &str, fields: &[Field]) -> Value {
-        object(fields.iter().map(|field| (field.name.as_str(), self.of(actor, &field.ty))))
+        let mut schema = object(fields.iter().map(|field| (field.name.as_str(), self.of(actor, &field.ty))));
+        let needed = fields.iter().filter(|field| !field.may_be_omitted());
+        schema["required"] = needed.map(|field| field.name.as_str()).collect();
+        for field in fields.iter().filter(|field| field.default.is_some()) {
+            let mut bytes = vec![0; field.ty.size()];
+            field.write_initial(&mut bytes);
+            schema["properties"][&field.name]["default"] = from_bytes(&field.ty, &bytes, &TypeNames::default()).into();
+        }
+        schema
     }
 
     fn variants(&mut self, actor: &str, of: &Enum) -> Value {

@@ -70,9 +70,14 @@ def as_defaults(of: t.Type) -> t.Type:
     return replace(of, full=of.full or of.overflow) if isinstance(of, t.Vector | t.Set | t.Dict) else of
 
 
+def fits(fields: Sequence[t.Type], key: t.Type) -> bool:
+    """Returns whether a message or a reply fits into the largest slot."""
+    room = _FIELD_BYTES_MAX - (0 if key == t.U64 else _padded(layout(key)[0], 8))
+    return _struct([layout(of) for of in fields])[0] <= room
+
+
 def fitted(fields: Sequence[t.Type], key: t.Type) -> list[t.Type]:
     """Shrinks the collections of a message or a reply until it fits into the largest slot."""
-    room = _FIELD_BYTES_MAX - (0 if key == t.U64 else _padded(layout(key)[0], 8))
 
     def limited(part: t.Text | t.Container) -> t.Type:
         if isinstance(part, t.Text) or part.size <= entries:
@@ -82,7 +87,7 @@ def fitted(fields: Sequence[t.Type], key: t.Type) -> list[t.Type]:
 
     for entries in range(ENTRIES, 0, -1):  # noqa: B007
         smaller = [_mapped(of, limited) for of in fields]
-        if _struct([layout(of) for of in smaller])[0] <= room:
+        if fits(smaller, key):
             break
     return smaller
 

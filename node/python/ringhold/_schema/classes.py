@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from types import FunctionType
 from typing import Any
 
-from .._declare import Behaviour
-from . import capacities, hints
+from .._declare import TYPE_NAME, Behaviour
+from . import capacities, defaults, hints
 from . import types as t
 from .source import Problems, Unsupported, blamed, blamed_on, location_of
 from .trees import reloaded_annotations
@@ -51,6 +51,11 @@ class Message:
     variant: str
     signature: Signature
 
+    @property
+    def own_label(self) -> str:
+        """The name of the reply for a result whose type has no name that could last."""
+        return f"{self.variant}Result"
+
 
 @dataclass(frozen=True)
 class ActorClass:
@@ -60,23 +65,29 @@ class ActorClass:
     messages: dict[str, Message]
     """By the method's name. Like the replies they are sorted, so that reordering methods preserves the layout."""
     replies: dict[str, t.Type]
+    """By label. Results that differ only in their capacities share a reply."""
     defaults: dict[str, Any]
-    """The initial values that are not zero."""
+    """The values that the class gives its attributes, unless they would start so anyway."""
     invalid: frozenset[str]
     """The attributes and methods that are left out because they have problems."""
 
     def with_results(self, results: Mapping[str, t.Type]) -> ActorClass:
         """Adds the inferred results of some messages."""
-        messages, replies = dict(self.messages), dict(self.replies)
-        for name, of in results.items():
-            signature = dataclasses.replace(messages.pop(name).signature, result=of)
-            messages[name] = _message(name, signature, messages, replies)
-        return dataclasses.replace(self, messages=dict(sorted(messages.items())), replies=dict(sorted(replies.items())))
+        messages: dict[str, Message] = {}
+        replies: dict[str, t.Type] = {}
+        for name, message in self.messages.items():
+            signature = dataclasses.replace(message.signature, result=results.get(name, message.signature.result))
+            messages[name] = _message(name, signature, messages, replies, self.key)
+        return dataclasses.replace(self, messages=messages, replies=dict(sorted(replies.items())))
 
-    @property
-    def stored(self) -> t.Fields:
-        """The state as nodes hold it. A new actor is all zeros, so `None` stands for a default that is not yet set."""
-        return tuple((name, t.Option(of) if name in self.defaults else of) for name, of in self.state)
+    def reply_label(self, member: t.Type, message: Message | None = None) -> str | None:
+        """Returns the reply that holds a member of a result. `message` is the one that is being answered, if known."""
+        own = [message.own_label] if message else []
+        labels = (label for label in (*own, member.label, *self.replies) if label in self.replies)
+        return next((label for label in labels if t.joined(self.replies[label], member) == self.replies[label]), None)
+
+    def initial_state(self) -> dict[str, Any]:
+        return {name: self.defaults[name] if name in self.defaults else defaults.initial(of) for name, of in self.state}
 
 
 def visible_names(function: FunctionType) -> Mapping[str, Any]:
@@ -154,11 +165,13 @@ def own_members(cls: type) -> dict[str, Any]:
 
 
 def type_name(named: str | type) -> str:
-    """Returns the name of an actor type in a cluster: `OrderBook` is `order_book`."""
+    """Returns the name of an actor type in a cluster: `OrderBook` is `order_book`, unless it declares one."""
     if not isinstance(named, type):
         return named
     if not is_actor_class(named):
         raise TypeError(f"{named.__name__} is no class of actors: derive it from ringhold.Actor")
+    if declared := vars(named).get(TYPE_NAME):
+        return str(declared)
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", named.__name__).lower().strip("_")
 
 
@@ -174,10 +187,10 @@ def describe(cls: type, problems: Problems | None = None) -> ActorClass:
     with found.noting(), blamed_on(cls, "key"):
         key = _key(annotations.pop("key", lambda: t.U64)(), members)
     state: dict[str, t.Type] = {}
-    defaults: dict[str, Any] = {}
+    given: dict[str, Any] = {}
     for field, annotation in annotations.items():
         with found.noting(), blamed_on(cls, field):
-            state[field] = answerable(_attribute(field, annotation(), members, defaults), key)
+            state[field] = answerable(_attribute(field, annotation(), members, given), key)
     messages: dict[str, Message] = {}
     replies: dict[str, t.Type] = {}
     public = [each for each, member in members.items() if inspect.isfunction(member) and not each.startswith("_")]
@@ -186,7 +199,7 @@ def describe(cls: type, problems: Problems | None = None) -> ActorClass:
             _check_member(cls, method, member)
             if method in public:
                 with blamed(location_of(member)):
-                    messages[method] = _message(method, read_signature(member, cls, key), messages, replies)
+                    messages[method] = _message(method, read_signature(member, cls, key), messages, replies, key)
     with found.noting(), blamed_on(cls):
         if not t.identifier(name).removeprefix("r#").isidentifier():
             raise Unsupported("the name of a class must begin with a letter: rename it")
@@ -195,7 +208,7 @@ def describe(cls: type, problems: Problems | None = None) -> ActorClass:
     if not problems:
         found.check()
     invalid = frozenset({*annotations, *public} - {*state, *messages})
-    return ActorClass(name, key, tuple(state.items()), messages, dict(sorted(replies.items())), defaults, invalid)
+    return ActorClass(name, key, tuple(state.items()), messages, dict(sorted(replies.items())), given, invalid)
 
 
 def _check_member(cls: type, name: str, member: object) -> None:
@@ -216,8 +229,8 @@ def _key(hint: Any, members: dict[str, Any]) -> t.Type:
     return t.Text(key.size) if isinstance(key, t.Text) else key
 
 
-def _attribute(name: str, hint: Any, members: dict[str, Any], defaults: dict[str, Any]) -> t.Type:
-    """Reads an attribute, and adds its default unless that is zero."""
+def _attribute(name: str, hint: Any, members: dict[str, Any], given: dict[str, Any]) -> t.Type:
+    """Reads an attribute, and adds its default to `given` unless the attribute would start so anyway."""
     t.identifier(name)
     if name in _RESERVED:
         raise Unsupported(f"the name `{name}` is reserved: choose another")
@@ -231,15 +244,15 @@ def _attribute(name: str, hint: Any, members: dict[str, Any], defaults: dict[str
             raise Unsupported("all actors start with the same default: assign this attribute in a method instead")
     of = capacities.named(hints.refined(of, default), f"`self.{name}`")
     if name not in members or default is dataclasses.MISSING:
-        of.zero()
-    elif isinstance(of, t.Union) or not t.is_zero(of, default):
-        if isinstance(of, t.Option):
-            raise Unsupported("an optional attribute starts as `None`: remove this default, or remove `| None`")
-        defaults[name] = default
+        defaults.initial(of)
+    elif isinstance(of, t.Union) or of == t.UUID or defaults.has_any(of) or not t.is_zero(of, default):
+        given[name] = default
     return of
 
 
-def _message(name: str, signature: Signature, earlier: dict[str, Message], replies: dict[str, t.Type]) -> Message:
+def _message(
+    name: str, signature: Signature, earlier: dict[str, Message], replies: dict[str, t.Type], key: t.Type
+) -> Message:
     message = Message(name, t.identifier(t.camel_case(name)), signature)
     if any(other.variant == message.variant for other in earlier.values()):
         raise Unsupported(f"another method is also the message `{message.variant}`: rename one")
@@ -248,6 +261,23 @@ def _message(name: str, signature: Signature, earlier: dict[str, Message], repli
     if message.signature.result.has_askers:
         raise Unsupported("a reply cannot contain an asker: return another value")
     for member in message.signature.result.members:
-        if member != t.HOLE and replies.setdefault(member.label, member) != member:
-            raise Unsupported(f"two types of replies are named `{member.label}`: rename one")
+        if member != t.HOLE:
+            _add_reply(member, message, replies, key)
     return message
+
+
+def _add_reply(member: t.Type, message: Message, replies: dict[str, t.Type], key: t.Type) -> None:
+    """Names a reply after its type. An inferred dict has no name, so its reply is named after the method."""
+    labels = [member.label, message.own_label]
+    if isinstance(member, t.Named) and not _has_inferred_dict(member):
+        labels.pop()
+    for label in reversed(labels) if _has_inferred_dict(member) else labels:
+        shared = t.joined(replies.setdefault(label, member), member)
+        if shared and (shared in (member, replies[label]) or capacities.fits([shared], key)):
+            replies[label] = shared
+            return
+    raise Unsupported(f"two types of replies are named `{member.label}`: rename one")
+
+
+def _has_inferred_dict(of: t.Type) -> bool:
+    return not t.is_declared_record(of) and (isinstance(of, t.Entries) or any(map(_has_inferred_dict, of.parts)))

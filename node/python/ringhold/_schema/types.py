@@ -17,6 +17,8 @@ from .. import _declare
 from .source import Unsupported
 
 TUPLE_ITEMS_MAX = 8
+EXACT_MAX = 2**53
+"""A float holds every integer up to this."""
 DECIMAL_DIGITS = 28
 _DECIMAL_EXPONENT_MAX = 99_999
 
@@ -62,8 +64,8 @@ class Type:
 
     @property
     def label(self) -> str:
-        """The name of the variant that holds it in a reply or a union."""
-        return "".join(map(camel_case, "".join(c if c.isalnum() else " " for c in self.rust).split()))
+        """The name of the variant that holds it in a reply or a union. Clients see it, so it has no capacity."""
+        raise NotImplementedError
 
     @property
     def parts(self) -> tuple[Type, ...]:
@@ -79,7 +81,7 @@ class Type:
         return (self,)
 
     def zero(self) -> Any:
-        """Returns the value in a new actor."""
+        """Returns the value whose bytes are zeros."""
         return self.python()
 
     def walk(self) -> Iterator[Type]:
@@ -168,6 +170,7 @@ class Text(Type):
     full: str = field(default="", compare=False)
     """If the size is a default, the cause of the fault that exceeding it raises."""
     python = str
+    label = "Text"
 
     @property
     def overflow(self) -> str:
@@ -187,6 +190,7 @@ class Asker(Type):
     module: str = ""
     """The module of the actor that was asked, if that is another."""
     python = _declare.Asker
+    label = "Asker"
 
     @property
     def rust(self) -> str:
@@ -253,7 +257,11 @@ class Entries(Record):
     def label(self) -> str:
         if self.declared:
             return identifier(camel_case(self.declared.__name__))
-        return f"Dict{zlib.crc32(repr([(name, of.rust) for name, of in self.fields]).encode()):08X}"
+        return f"Dict{_digest(sorted(self.keys))}"
+
+    @property
+    def rust(self) -> str:
+        return super().rust if self.declared else f"Dict{_digest([(name, of.rust) for name, of in self.fields])}"
 
     @property
     def keys(self) -> list[str]:
@@ -267,6 +275,10 @@ class Entries(Record):
 
     def __str__(self) -> str:
         return self.declared.__name__ if self.declared else f"dict with the keys {', '.join(self.keys)}"
+
+
+def _digest(value: object) -> str:
+    return f"{zlib.crc32(repr(value).encode()):08X}"
 
 
 def is_declared_record(of: Type) -> bool:
@@ -296,8 +308,15 @@ class Union(Type):
     alternatives: tuple[Type, ...]
 
     @property
-    def rust(self) -> str:
+    def label(self) -> str:
         return "Or".join(member.label for member in self.alternatives)
+
+    @property
+    def rust(self) -> str:
+        # Unions with one label are different types in Rust if their capacities differ.
+        members = [member.rust for member in self.alternatives]
+        is_sized = any(not is_declared_record(it) and (it.parts or isinstance(it, Text)) for it in self.alternatives)
+        return f"{self.label}_{_digest(members)}" if is_sized else self.label
 
     @property
     def parts(self) -> tuple[Type, ...]:
@@ -324,6 +343,11 @@ class Option(Type):
     @property
     def rust(self) -> str:
         return f"Option<{self.inner.rust}>"
+
+    @property
+    def label(self) -> str:
+        is_number = self.inner in (INT, FLOAT)
+        return f"Option{self.inner.rust.upper() if is_number else self.inner.label}"
 
     @property
     def parts(self) -> tuple[Type, ...]:
@@ -393,7 +417,7 @@ class Container(Type):
 
     @property
     def label(self) -> str:
-        return f"{self.python.__name__.title()}{self.item.label}{self.size}"
+        return f"{self.python.__name__.title()}{self.item.label}"
 
     @property
     def parts(self) -> tuple[Type, ...]:
@@ -416,6 +440,10 @@ class List(Container):
     def rust(self) -> str:
         return f"[{self.item.rust}; {self.size}]"
 
+    @property
+    def label(self) -> str:
+        return f"{super().label}{self.size}"
+
     def zero(self) -> Any:
         if not isinstance(self.item, Int | Simple | Text | Enum):
             return [self.item.zero() for _ in range(self.size)]
@@ -435,10 +463,6 @@ class Vector(Container):
     @property
     def rust(self) -> str:
         return f"Ring<{self.item.rust}, {self.size}>"
-
-    @property
-    def label(self) -> str:
-        return f"{self.python.__name__.title()}{self.item.label}UpTo{self.size}"
 
     def __str__(self) -> str:
         items = f"{self.item}, ..." if self.cls is tuple else self.item
@@ -494,7 +518,7 @@ class Dict(Container):
 
     @property
     def label(self) -> str:
-        return f"{self.cls.__name__.title()}{self.key.label}{self.item.label}{self.size}"
+        return f"{self.cls.__name__.title()}{self.key.label}{self.item.label}"
 
     @property
     def parts(self) -> tuple[Type, ...]:
@@ -532,7 +556,7 @@ def decimal_text(value: decimal.Decimal) -> str:
 
 
 def is_zero(of: Type, value: Any) -> bool:
-    """Returns whether a value is that of a new actor. `Decimal("0.00")` is not, because it keeps its places."""
+    """Returns whether a value is the zero of its type. `Decimal("0.00")` is not, because it keeps its places."""
     return bool(value == of.zero()) and not re.search(r"Decimal\('(?!0')", repr(value))
 
 
@@ -541,3 +565,18 @@ def variant_fields(member: Type) -> Fields:
     if isinstance(member, Record):
         return member.fields
     return () if member == NONE else (("value", member),)
+
+
+def joined(a: Type, b: Type) -> Type | None:
+    """Returns the type that holds the values of both, if they differ only in their capacities."""
+    if a == b:
+        return a
+    if type(a) is not type(b) or a.python is not b.python or len(a.parts) != len(b.parts) or isinstance(a, Named):
+        return None
+    parts = [part for pair in zip(a.parts, b.parts, strict=True) if (part := joined(*pair))]
+    if len(parts) < len(a.parts):
+        return None
+    if isinstance(a, Text | Container) and isinstance(b, Text | Container):
+        is_exact = isinstance(a, List | Deque)
+        return None if is_exact and a.size != b.size else (b if b.size > a.size else a).with_parts(parts)
+    return a.with_parts(parts) if parts else None

@@ -195,15 +195,7 @@ def _attribute(s: Scope, name: str) -> _Target:
     if not (value := s.attribute(name)):
         raise Unsupported(f"cannot assign to `self.{name}`: declare a new attribute as `{name}: int` in the class")
     root = s.roots[f"state.{t.identifier(name)}"]
-
-    def put(new: Value, *, is_selection: bool = False) -> None:
-        # An attribute with a default is optional only in Rust.
-        new = present(s, new) if root.type != value.type else new
-        if root.type != value.type and new.type == t.NONE:
-            raise Unsupported(f"expected `{value.type}`, found `None`: allow `{value.type} | None`")
-        objects.store(s, Place(root), new, is_selection=is_selection)
-
-    return _Target([], lambda: value, put)
+    return _Target([], lambda: value, partial(objects.store, s, Place(root)))
 
 
 def _field(s: Scope, record: Value, name: str) -> _Target:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from .._schema import hints
 from .._schema import types as t
-from .._schema.classes import TEXT_KEYS, Message, is_actor_class, own_members
+from .._schema.classes import TEXT_KEYS, ActorClass, Message, is_actor_class, own_members
 from .._schema.source import Consequence, Unsupported
 from .._schema.trees import tree_of
 from . import times
@@ -84,15 +84,19 @@ def _asker(s: Scope) -> Value:
     return asker
 
 
-def reply(c: Code, value: Value, asker: Value | None = None) -> None:
-    """Replies to the current message, or answers an asker, which may be optional."""
+def reply(c: Code, value: Value, asked: ActorClass, asker: Value | None, message: Message | None = None) -> None:
+    """Replies to `message`, or answers an asker of the class `asked`. The asker may be optional."""
+
+    def held(enum: str, member: Value) -> str:
+        label = asked.reply_label(member.type, message)
+        return variant(c, enum, convert(c, member, asked.replies[label]), label) if label else variant(c, enum, member)
 
     def emit(member: Value, to: Value) -> Value:
         if isinstance(to.type, t.Asker):
             enum = f"{to.type.module}::Reply" if to.type.module else "Reply"
-            c.emit(f"ctx.answer({to.code}, {variant(c, enum, member)});")
+            c.emit(f"ctx.answer({to.code}, {held(enum, member)});")
         else:
-            c.emit(f"ctx.reply({variant(c, 'Reply', member)});")
+            c.emit(f"ctx.reply({held('Reply', member)});")
         return NOTHING
 
     by_case(c, asker or NOTHING, lambda to: by_case(c, value, partial(emit, to=to), t.NONE), t.NONE)
@@ -102,9 +106,9 @@ def answer(s: Scope, asker: Value, value: Value) -> Value:
     assert isinstance(asker.type, t.Asker)
     if not s.frame.self_name:
         raise Unsupported("only a method of the actor can answer: move this into a `_method`")
-    for member in set(asker.type.reply.members) - set(s.module.actor.replies.values()):
+    for member in (each for each in asker.type.reply.members if not s.module.actor.reply_label(each)):
         raise Unsupported(f"no public method returns `{member}`: give the asker the result of the method that defers")
-    reply(s, outgoing(s, value, asker.type.reply), s.typed(asker))
+    reply(s, outgoing(s, value, asker.type.reply), s.module.actor, s.typed(asker))
     return NOTHING
 
 

@@ -71,10 +71,8 @@ def declare(module: Module, layouts: list[Layout]) -> tuple[int, list[str]]:
     _check_state(module, last)
     # A node cannot tell equal layouts apart, and needs no conversion between them.
     versions = [(each["version"], each["rust"]) for each in layouts if each["rust"] != items]
-    if barrier := _barrier(module, last):
-        versions.append((last["version"] + 1, barrier))
     lines = [line for number, rust in versions for line in ("", "#[retired]", f"pub mod v{number} {{", *rust, "}")]
-    return last["version"] + bool(barrier) + (last["rust"] != items), lines
+    return last["version"] + (last["rust"] != items), lines
 
 
 def _check_state(module: Module, last: Layout) -> None:
@@ -83,24 +81,13 @@ def _check_state(module: Module, last: Layout) -> None:
         if last["key"]["kind"] != module.actor.key.python.__name__:
             raise Unsupported(f"cannot keep the stored actors, because `key` was `{last['key']['name']}`: undo that")
         if gained := _gained(module, last["state"]["parts"]):
-            raise Unsupported(f"cannot keep the stored actors, because `{gained[0]}` would be zero, not its default")
-
-
-def _barrier(module: Module, last: Layout) -> list[str]:
-    """Returns a version that lacks the messages which gain a required field, so that no node converts them."""
-    messages, rust = {name: each["fields"] for name, each in last["messages"].items()}, last["rust"]
-    if not (barred := {path.partition(".")[0] for path in _gained(module, messages)}):
-        return []
-    first = rust.index("pub enum Message {") + 1
-    kept = [line for name, line in zip(messages, rust[first:], strict=False) if name not in barred]
-    # The added variant makes the layout unique. No method has such a name.
-    return [*rust[:first], *kept, f"Version_{last['version'] + 1},", *rust[first + len(messages) :]]
+            raise Unsupported(f"cannot keep the stored actors, because `{gained[0]}` has no default: give it one")
 
 
 def _gained(module: Module, parts: dict[str, Shape]) -> list[str]:
-    """Returns the required fields that are added within these attributes or messages."""
+    """Returns the required fields that are added within these attributes."""
     had = set(_paths(parts, ""))
-    return [path for path in required.paths(module) if path not in had and path.rpartition(".")[0] in had]
+    return [path for path in required.paths(module.actor.state) if path not in had and path.rpartition(".")[0] in had]
 
 
 def _paths(parts: dict[str, Shape], parent: str) -> Iterator[str]:
@@ -115,10 +102,12 @@ def _items(module: Module) -> list[str]:
     fields = [*actor.state, *(each for variant in variants for each in variant.fields)]
     fields += [each for reply in module.replies.values() for each in t.variant_fields(reply)]
     used = {part.rust: part for _, of in fields for part in of.walk() if isinstance(part, t.Named | t.Union)}
-    rust = [f"pub type Key = {actor.key.rust};", *declarations.struct("State", _plain(actor.stored))]
-    rust += ["pub enum Message {", *(declarations.variant(each.name, _plain(each.fields)) for each in variants), "}"]
-    rust += declarations.enum("Reply", module.replies.values())
-    return rust + [line for name in sorted(used) for line in declarations.value_type(used[name])]
+    rust = [f"pub type Key = {actor.key.rust};", *declarations.struct("State", _plain(actor.state), {})]
+    rust += ["pub enum Message {", *(declarations.variant(it.name, _plain(it.fields), {}) for it in variants), "}"]
+    rust += declarations.enum("Reply", module.replies)
+    rust += [line for name in sorted(used) for line in declarations.value_type(used[name])]
+    # Defaults are no part of a layout.
+    return [re.sub(r"#\[default\(.*?\)\] ", "", line) for line in rust]
 
 
 def _plain(fields: t.Fields) -> t.Fields:

@@ -11,7 +11,7 @@ from typing import Any
 from .._schema import types as t
 from .._schema.source import Unsupported
 from .code import UNKNOWN, Code, Value
-from .values import EXACT_MAX, INEXACT, OVERFLOW, constant, convert, exactly_real, may_be_integer, number, real
+from .values import INEXACT, OVERFLOW, constant, convert, exactly_real, may_be_integer, number, real
 
 BY_ZERO = "ZeroDivisionError: division by zero"
 DOMAIN = "ValueError: math domain error"
@@ -64,10 +64,10 @@ def _of_either(c: Code, op: str, a: Value, b: Value) -> Value:
     """Computes with floats that may be integers in CPython, and faults where the results could differ."""
     result = c.hold(_of_floats(c, op, real(c, a), real(c, b)))
     floats = [each.atom for each in (a, b) if each.type == t.FLOAT]
-    are_whole = " && ".join(f"{x} == {x}.trunc() && {x}.abs() <= {float(EXACT_MAX)}" for x in floats)
+    are_whole = " && ".join(f"{x} == {x}.trunc() && {x}.abs() <= {float(t.EXACT_MAX)}" for x in floats)
     integers = [each for each in (a, b) if each.type == t.INT]
-    are_exact = [f"{each.atom}.unsigned_abs() <= {EXACT_MAX}" for each in integers]
-    c.check(f"!({are_whole}) || ({' && '.join([f'{result.atom}.abs() < {float(EXACT_MAX)}', *are_exact])})", INEXACT)
+    are_exact = [f"{each.atom}.unsigned_abs() <= {t.EXACT_MAX}" for each in integers]
+    c.check(f"!({are_whole}) || ({' && '.join([f'{result.atom}.abs() < {float(t.EXACT_MAX)}', *are_exact])})", INEXACT)
     if op == "**":
         is_whole = f"{are_whole} && {real(c, b).atom} >= 0.0"
         result = c.let(f"if {is_whole} {{ {result.atom}.round() }} else {{ {result.code} }}", t.FLOAT)

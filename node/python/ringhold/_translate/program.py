@@ -10,7 +10,8 @@ from dataclasses import dataclass, replace
 from types import FunctionType
 from typing import TypeGuard, TypeVar
 
-from .._schema import capacities
+from .._conform import conformed
+from .._schema import capacities, defaults
 from .._schema import types as t
 from .._schema.classes import ActorClass, Message, describe, read_signature, type_name
 from .._schema.source import Location, Problems, Unsupported, blamed, blamed_on, location_of
@@ -20,13 +21,15 @@ from .code import NOTHING, Code, Names, Site, Value, plain
 from .edits import Edits
 from .functions import Function
 from .layouts_file import Layout
-from .values import OVERFLOW, constant, convert, literal
+from .values import OVERFLOW, literal
 
 _T = TypeVar("_T", bound=t.Type)
 
 _SHARED = "values"
 _TAKEN_MODULES = t.KEYWORDS | t.UNUSABLE | {_SHARED, "ringhold", "std", "core", "main", "bool", "char", "str"}
 HEADER = "// Translated from Python by `ringhold translate`. Edit the Python, and translate it again."
+_EDITION = "//@ translation 2"
+"""Tells a node that defaults are in the schema, and that labels have no capacities."""
 _LINTS = "#[allow(warnings, clippy::all)]"
 _QUOTED_MAX = 100
 _PASSES_MAX = 100
@@ -92,6 +95,10 @@ class Variant:
         while name in dict(signature.parameters):
             name += "0"
         return (*signature.parameters, (name, of))
+
+    @property
+    def defaults(self) -> dict[str, object]:
+        return defaults.of_signature(self.message.signature.bindable)
 
 
 def translate(
@@ -166,8 +173,9 @@ class _Program:
         actors = [line for module in modules for line in module.lines(imported.get(module.actor.name, []))]
         shared = [line for name in sorted(self._types) for line in declarations.value_type(self._types[name])]
         shared += helpers.lines("\n".join(text for text, _ in actors))
-        marks = [f"//@ required {each.actor.name}.{path}" for each in modules for path in required.paths(each)]
-        head = [HEADER, *_CAUSES, *marks, "", "#[ringhold::shared]", _LINTS, f"pub mod {_SHARED} {{", *shared, "}"]
+        marks = [f"//@ required {it.actor.name}.{path}" for it in modules for path in required.paths(it.actor.state)]
+        head = [HEADER, _EDITION, *_CAUSES, *marks, ""]
+        head += ["#[ringhold::shared]", _LINTS, f"pub mod {_SHARED} {{", *shared, "}"]
         lines = [*((text, None) for text in head), *actors]
         text = "\n".join(_indented(text for text, _ in lines)) + "\n"
         if len(text.encode()) > SOURCE_BYTES_MAX:
@@ -232,7 +240,6 @@ class Module:
         """Whether the pass has left out no statement."""
         self._names = Names()
         self._constants: dict[str, str] = {}
-        self._defaults: list[str] = []
 
     def translate(self) -> None:
         """Translates the class again and again, until a pass learns nothing new."""
@@ -254,22 +261,13 @@ class Module:
             with self.problems.noting(), blamed_on(self.cls, name):
                 self.declare(of)
                 if name in self.actor.defaults:
-                    self._defaults += self._default(name, of)
+                    _check_default(name, of, self.actor.defaults[name])
+        for of in self.actor.replies.values():
+            with self.problems.noting(), blamed_on(self.cls):
+                self.declare(of)
         for message in self.actor.messages.values():
             with self.problems.noting():
                 self.called.add(self.function(message.signature.function, True, None).name)
-
-    def _default(self, name: str, of: t.Type) -> list[str]:
-        """Returns the statements that give an attribute its default, unless it has a value."""
-        c, field = Code(self, Location("", 0), name), f"state.{t.identifier(name)}"
-        default = self.actor.defaults[name]
-        if isinstance(of, t.Container) and isinstance(default, Collection) and len(default) > of.size:
-            raise Unsupported(of.overflow.partition(": ")[2])
-        sites = dict(self.sites)
-        with c.block(f"if {field}.is_none()"):
-            c.emit(f"{field} = Some({convert(c, constant(c, default, f'the default of `{name}`'), of).code});")
-        self.sites = sites
-        return [line.text for line in c.lines]
 
     def infers_result(self, function: FunctionType) -> bool:
         return any(
@@ -367,13 +365,12 @@ class Module:
         head += [f"pub mod {self.name} {{", f"use super::{_SHARED}::*;"]
         head += [f"use super::{name};" for name in sorted(self._receivers)]
         head += [f"const {name}: {value};" for value, name in self._constants.items()]
-        head += ["", *declarations.struct("State", actor.stored), "", "pub enum Message {"]
+        head += ["", *declarations.struct("State", actor.state, actor.defaults), "", "pub enum Message {"]
         for each in variants:
             head += [] if each.timer or each.asked else _about(each.message.signature.function)
-            head.append(declarations.variant(each.name, each.fields))
-        head += ["}", "", *declarations.enum("Reply", self.replies.values()), ""]
-        head += ["pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {", *self._defaults]
-        head.append("match message {")
+            head.append(declarations.variant(each.name, each.fields, each.defaults))
+        head += ["}", "", *declarations.enum("Reply", self.replies), ""]
+        head += ["pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {", "match message {"]
         head += [*(line for each in variants for line in self._arm(each)), "}", "}"]
         used = [each for each in self.functions.values() if each and each.name in self.called]
         bodies = [line for function in used for line in _marked(function)]
@@ -396,8 +393,18 @@ class Module:
                 c.emit(f"{call};")
             if replies:
                 result = NOTHING if signature.result == t.NONE else c.let(call, signature.result)
-                effects.reply(c, result, Value(names[-1], variant.fields[-1][1]) if variant.asked else None)
+                if variant.asked:
+                    effects.reply(c, result, variant.asked.actor, Value(names[-1], variant.fields[-1][1]))
+                else:
+                    effects.reply(c, result, self.actor, None, variant.message)
         return [line.text for line in c.lines]
+
+
+def _check_default(name: str, of: t.Type, default: object) -> None:
+    try:
+        conformed(of, default)
+    except (OverflowError, TypeError, ValueError) as error:
+        raise Unsupported(f"invalid default of `{name}`: {error}") from None
 
 
 def _is_growing(of: t.Type) -> TypeGuard[t.Container]:

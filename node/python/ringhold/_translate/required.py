@@ -1,58 +1,49 @@
-"""Finds the fields that must not start at zero, so that a node refuses to convert values that lack them."""
+"""Finds the fields of stored records that must not start at zero, so that a node refuses values that lack them."""
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
-from .._schema import hints
+from .._schema import defaults, hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-
-if TYPE_CHECKING:
-    from .program import Module
+from . import declarations
 
 
-def paths(module: Module) -> Iterator[str]:
+def paths(fields: t.Fields, parent: str = "") -> Iterator[str]:
     """Returns their paths below the type, as `ringhold deploy --drop` writes them."""
-    for name, of in module.actor.state:
-        yield from _within(of, name)
-    for each in module.variants():
-        yield from _among(each.fields, each.message.signature.bindable, each.name)
-
-
-def _among(fields: t.Fields, defaults: inspect.Signature | None, parent: str) -> Iterator[str]:
     for name, of in fields:
-        parameter = defaults.parameters.get(name) if defaults else None
-        if not _may_be_zero(of, parameter):
-            yield f"{parent}.{name}"
-        yield from _within(of, f"{parent}.{name}")
+        yield from _within(of, f"{parent}{name}")
 
 
-def _may_be_zero(of: t.Type, parameter: inspect.Parameter | None) -> bool:
-    has_default = parameter is not None and parameter.default is not parameter.empty
+def _among(fields: t.Fields, owner: t.Type, path: str) -> Iterator[str]:
+    given = defaults.of_record(owner)
+    parameters = hints.constructor(owner.python).parameters if hints.is_record(owner.python) else {}
+    for name, of in fields:
+        default = parameters[name].default if name in parameters else None
+        is_varying = isinstance(default, hints.Made) and name not in given
+        if is_varying or not (declarations.has_default(of, given, name) or _has_initial_value(of)):
+            yield f"{path}.{name}"
+    yield from paths(fields, f"{path}.")
+
+
+def _has_initial_value(of: t.Type) -> bool:
     try:
-        # The zero of a long list would be expensive.
-        zero = (of.item if isinstance(of, t.List) and not has_default else of).zero()
+        # The value of a long list would be expensive.
+        defaults.initial(of.item if isinstance(of, t.List) else of)
     except Unsupported:
         return False
-    default = parameter.default if parameter and has_default else zero
-    return not has_default or t.is_zero(of, default.factory() if isinstance(default, hints.Made) else default)
-
-
-def _constructor(of: t.Type) -> inspect.Signature | None:
-    return hints.constructor(of.python) if hints.is_record(of.python) else None
+    return True
 
 
 def _within(of: t.Type, path: str) -> Iterator[str]:
     match of:
         case t.Record():
-            yield from _among(of.fields, _constructor(of), path)
+            yield from _among(of.fields, of, path)
         case t.Tuple(items):
-            yield from _among(tuple((str(at), item) for at, item in enumerate(items)), None, path)
+            yield from _among(tuple((str(at), item) for at, item in enumerate(items)), t.NONE, path)
         case t.Union():
             for member in of.members:
-                yield from _among(t.variant_fields(member), _constructor(member), f"{path}.{member.label}")
+                yield from _among(t.variant_fields(member), member, f"{path}.{member.label}")
         case t.Container(inner) | t.Option(inner):
             yield from _within(inner, path)

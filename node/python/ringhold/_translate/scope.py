@@ -172,7 +172,7 @@ class Scope(Code):
         if not (of := dict(actor.state).get(name)):
             return None
         code = f"state.{t.identifier(name)}"
-        root = self.roots.setdefault(code, Root(f"`self.{name}`", code, dict(actor.stored)[name], Kind.ATTRIBUTE))
+        root = self.roots.setdefault(code, Root(f"`self.{name}`", code, of, Kind.ATTRIBUTE))
         self.reads.append(code)
         value = at_place(Place(root), of)
         return value if self.is_object(of) else replace(value, place=None)

@@ -188,7 +188,8 @@ class Body(Scope):
             self.is_self_contained &= source.is_known and root is not None and root.kind == Kind.VARIABLE
         value = outgoing(self, value, self.signature.result)
         if self.defers:
-            effects.reply(self, value, self.taken_asker)
+            actor = self.module.actor
+            effects.reply(self, value, actor, self.taken_asker, actor.messages.get(self.signature.function.__name__))
         self._end("return;" if self.defers or not value.code else f"return {value.code};")
 
     def _end(self, code: str) -> None:

@@ -23,8 +23,6 @@ from .code import NOTHING, UNKNOWN, Code, Line, Mismatch, Value, at_place, quote
 from .places import SOMEWHERE, Place, Step, inside
 
 OVERFLOW = "OverflowError: the number does not fit into 64 bits"
-# Floats hold all integers up to this one.
-EXACT_MAX = 2**53
 INEXACT = "OverflowError: the integer is beyond 2**53"
 MIXED = "this number may be an `int` or a `float`, which are stored alike: test its value instead"
 MICROSECOND = dt.timedelta(microseconds=1)
@@ -223,11 +221,11 @@ def make_entries(c: Code, keys: Sequence[str], items: Sequence[Value], of: t.Ent
     return replace(c.let(make_record(of, fields).code, of), sources=sources)
 
 
-def variant(c: Code, enum_name: str, value: Value) -> str:
-    """Returns the variant that holds a value in a union or a reply."""
+def variant(c: Code, enum_name: str, value: Value, label: str = "") -> str:
+    """Returns the variant that holds a value in a union or a reply. By default it has the label of the value's type."""
     fields = t.variant_fields(value.type)
     given = items_of(c, c.hold(value)) if isinstance(value.type, t.Record) else [value][: len(fields)]
-    return literal(f"{enum_name}::{value.type.label}", fields, [each.code for each in given])
+    return literal(f"{enum_name}::{label or value.type.label}", fields, [each.code for each in given])
 
 
 def storable(of: t.Type) -> t.Type:
@@ -435,7 +433,7 @@ def exactly_real(c: Code, value: Value) -> Value:
     """Converts an operand that Python would not round."""
     if value.type == t.INT and (value.constant is UNKNOWN or float(value.constant) != value.constant):
         value = c.hold(value)
-        c.check(f"{value.atom}.unsigned_abs() <= {EXACT_MAX}", INEXACT)
+        c.check(f"{value.atom}.unsigned_abs() <= {t.EXACT_MAX}", INEXACT)
     return real(c, value)
 
 

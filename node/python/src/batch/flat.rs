@@ -39,8 +39,8 @@ impl Flat {
 
     /// Like [`Flat::new`], after the columns `_key`, `_name`, `_id` and `_time`.
     pub fn of_events(variants: &[Variant], key: KeyType) -> Result<Flat, ringhold_table::Error> {
-        let id = Field { name: "_id".into(), offset: ID_AT as u32, ty: Type::I64 };
-        let time = Field { name: "_time".into(), offset: TIME_AT as u32, ty: Timestamp::describe() };
+        let id = Field::new("_id", ID_AT as u32, Type::I64);
+        let time = Field::new("_time", TIME_AT as u32, Timestamp::describe());
         Flat::with(vec![id, time], EVENT_BYTES, variants, Some(key))
     }
 
@@ -53,7 +53,7 @@ impl Flat {
     ) -> Result<Flat, ringhold_table::Error> {
         let bare = variants.iter().map(|variant| Variant { name: variant.name.clone(), fields: Vec::new() });
         let kind = Enum { name: "Kind".into(), size: TAG_BYTES as u32, align: 1, variants: bare.collect() };
-        columns.push(Field { name: "_kind".into(), offset: 0, ty: Type::Enum(kind) });
+        columns.push(Field::new("_kind", 0, Type::Enum(kind)));
         let mut transfers = Vec::new();
         for variant in variants {
             let mut of_variant = Vec::new();
@@ -72,7 +72,7 @@ impl Flat {
                     None => {
                         let offset = state_bytes;
                         state_bytes += ty.size();
-                        columns.push(Field { name, offset: offset as u32, ty });
+                        columns.push(Field::new(name, offset as u32, ty));
                         offset
                     }
                 };
@@ -134,7 +134,7 @@ impl Flat {
 
 /// Returns an `Option` of the type, without padding.
 fn optional(ty: &Type) -> Type {
-    let held = Field { name: HELD.into(), offset: TAG_BYTES as u32, ty: ty.clone() };
+    let held = Field::new(HELD, TAG_BYTES as u32, ty.clone());
     let variants =
         vec![Variant { name: "None".into(), fields: Vec::new() }, Variant { name: "Some".into(), fields: vec![held] }];
     Type::Enum(Enum {

@@ -117,7 +117,7 @@ impl Batch {
             }
             KeysInput::Each(keys) => Keys::of_column(&schema, &keys)?,
         };
-        let columns = inputs.into_iter().map(|(Field { name, offset, ty }, input)| {
+        let columns = inputs.into_iter().map(|(Field { name, offset, ty, .. }, input)| {
             let path = format!("{message}.{name}");
             let convert = |value: &Bound<'_, PyAny>, out: &mut [u8]| values::write(ty, value, names, &path, out);
             Ok((*offset as usize, Source::new(input, (path.clone(), ty.name()), (Target::of(ty), ty.size()), convert)?))

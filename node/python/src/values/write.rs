@@ -8,7 +8,8 @@ use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyFrozenSet, PyInt, PyList, 
 use ringhold_actor::id::{ActorId, KeyType};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::plain::Plain;
-use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type};
+use ringhold_actor::schema::translated::may_succeed;
+use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type, Variant};
 use ringhold_actor::suggest;
 use ringhold_actor::uuid::Uuid;
 
@@ -220,13 +221,17 @@ impl Writer<'_> {
     }
 
     fn fields(&self, fields: &[Field], given: &Bound<'_, PyDict>, out: &mut [u8]) -> Written {
-        if given.len() != fields.len() {
+        let is_given = |field: &&Field| find(fields, field, given).is_some();
+        if given.len() != fields.len() && given.len() != fields.iter().filter(is_given).count() {
             return Err(wrong_fields(fields, given));
         }
         for field in fields {
-            let value = find(fields, field, given).ok_or_else(|| wrong_fields(fields, given))?;
-            self.value(&field.ty, &value, &mut out[field.offset as usize..])
-                .map_err(|wrong| wrong.within(&field.name))?;
+            let out = &mut out[field.offset as usize..];
+            match find(fields, field, given) {
+                Some(value) => self.value(&field.ty, &value, out).map_err(|wrong| wrong.within(&field.name))?,
+                None if field.may_be_omitted() && given.len() < fields.len() => field.write_initial(out),
+                None => return Err(wrong_fields(fields, given)),
+            }
         }
         Ok(())
     }
@@ -273,7 +278,10 @@ impl Writer<'_> {
     }
 
     pub fn variant(&self, e: &Enum, name: &str, given: &Bound<'_, PyDict>, out: &mut [u8]) -> Written {
-        let Some(tag) = e.variants.iter().position(|variant| variant.name == name) else {
+        let is_early_member =
+            |variant: &Variant| given.contains("value").unwrap_or(false) && may_succeed(&variant.name, name);
+        let named = e.variants.iter().position(|variant| variant.name == name);
+        let Some(tag) = named.or_else(|| e.variants.iter().position(is_early_member)) else {
             let wrong = Mismatch::new(one_of(e), format!("`{}`", suggest::excerpt(name)));
             return Err(match suggest::nearest(name, e.variants.iter().map(|variant| variant.name.as_str())) {
                 Some(near) => wrong.hint(format!("did you mean `{near}`?")),
@@ -295,15 +303,16 @@ fn find<'py>(fields: &[Field], field: &Field, given: &Bound<'py, PyDict>) -> Opt
 
 fn wrong_fields(fields: &[Field], given: &Bound<'_, PyDict>) -> Mismatch {
     let expected = if fields.is_empty() { "no fields".into() } else { signature(fields) };
+    let absent = || fields.iter().filter(|field| find(fields, field, given).is_none());
     let missing: Vec<&str> =
-        fields.iter().filter(|field| find(fields, field, given).is_none()).map(|field| field.name.as_str()).collect();
+        absent().filter(|field| !field.may_be_omitted()).map(|field| field.name.as_str()).collect();
     let is_known =
         |name: &str| fields.iter().any(|field| [Some(name), name.strip_suffix('_')].contains(&Some(&field.name)));
     let unknown = given.keys().iter().map(|name| name.to_string()).find(|name| !is_known(name));
     match (unknown, missing.first()) {
         (Some(name), _) => {
             let wrong = Mismatch::new(expected, format!("the unknown field `{}`", suggest::excerpt(&name)));
-            match suggest::nearest(&name, missing) {
+            match suggest::nearest(&name, absent().map(|field| field.name.as_str())) {
                 Some(near) => wrong.hint(format!("did you mean `{near}`?")),
                 None => wrong,
             }

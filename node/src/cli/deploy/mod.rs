@@ -32,7 +32,7 @@ pub(super) struct Options {
     #[arg(long)]
     check: bool,
 
-    /// Discard the values of a field that the revision removes or narrows. May be repeated
+    /// Discard the values of a field that the revision removes, or those that do not fit its new type. May be repeated
     #[arg(long, value_name = "TYPE.FIELD")]
     drop: Vec<String>,
 
@@ -81,6 +81,9 @@ pub(super) fn run(options: &Options, globals: &Globals, output: Output) -> Resul
         let deployed = admin.deploy(source, edits).await?;
         let number = deployed.revision.number;
         let progress = admin.await_deploy(number, options.wait).await.map_err(|error| {
+            if error.code() == Code::DataLoss {
+                return Failure::from(error);
+            }
             Failure::from(error)
                 .and(&format!("Revision {number} was deployed, but it is not known whether the nodes run it"))
         })?;

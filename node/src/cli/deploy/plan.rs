@@ -35,32 +35,101 @@ fn lines(of: &TypePlan) -> Vec<String> {
     if lines.is_empty() {
         lines.push("reorders fields or variants, or renames their types".into());
     }
-    let quoted = |part| {
-        let names: Vec<String> = broken(of, part).iter().map(|name| format!("`{name}`")).collect();
-        Some(names.join(", ")).filter(|names| !names.is_empty())
-    };
     if of.changes.iter().any(|change| change.path.is_empty() && change.is_loss()) {
         lines.push("its present clients stop working, and its pending messages become dead letters".into());
-    } else if let Some(names) = quoted(Part::Message) {
-        lines.push(format!("present clients can no longer send {names}, and pending ones become dead letters"));
+        return lines;
     }
-    lines.extend(quoted(Part::Reply).map(|names| format!("present clients get an error instead of {names}")));
+    let affected = Affected::of(of);
+    let consumers = quoted(of.consumers.iter().map(String::as_str));
+    let warnings = [
+        (
+            affected.broken_messages,
+            "present clients can no longer send {}, and pending ones become dead letters".into(),
+        ),
+        (affected.limited_messages, "present clients can send {} only with values that fit".into()),
+        (affected.broken_json, "callers that send JSON must change {}".into()),
+        (affected.broken_replies, "present clients get an error instead of {}".into()),
+        (
+            affected.limited_replies,
+            "present clients get an error instead of {} if a value does not fit their layout".into(),
+        ),
+        (affected.changed_json, "callers that read JSON must expect another form of {}".into()),
+        (
+            affected.broken_events,
+            format!("if {{}} is an event, {consumers} can read it only in the version that has emitted it"),
+        ),
+    ];
+    let warnings = warnings.into_iter().filter(|(names, _): &(_, String)| !names.is_empty());
+    lines.extend(warnings.map(|(names, text)| text.replacen("{}", &quoted(names.into_iter()), 1)));
     lines
 }
 
-/// Returns the messages or replies that cannot be converted, or not with every value.
-fn broken(of: &TypePlan, part: Part) -> BTreeSet<&str> {
-    of.changes.iter().filter(|change| change.part == part && change.is_loss()).map(Change::root).collect()
+fn quoted<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}
+
+/// The messages and replies with which a program that has not been changed can fail.
+struct Affected<'a> {
+    /// These cannot be converted.
+    broken_messages: BTreeSet<&'a str>,
+    broken_replies: BTreeSet<&'a str>,
+    /// These can be converted with some values.
+    limited_messages: BTreeSet<&'a str>,
+    limited_replies: BTreeSet<&'a str>,
+    /// JSON has no layout, so it is not converted.
+    broken_json: BTreeSet<&'a str>,
+    changed_json: BTreeSet<&'a str>,
+    /// Consumers match events by name. It is empty if there are no consumers.
+    broken_events: BTreeSet<&'a str>,
+}
+
+impl Affected<'_> {
+    fn of(plan: &TypePlan) -> Affected<'_> {
+        let roots = |part: Part, is_affected: &dyn Fn(&Change) -> bool| -> BTreeSet<&str> {
+            plan.changes.iter().filter(|change| change.part == part && is_affected(change)).map(Change::root).collect()
+        };
+        let broken = |part| roots(part, &Change::is_loss);
+        let unless_broken = |part, is_affected: &dyn Fn(&Change) -> bool| &roots(part, is_affected) - &broken(part);
+        let has_other_name = |change: &Change| matches!(change.effect, Effect::Renamed { .. } | Effect::Dropped);
+        // JSON writes a decimal as text.
+        let has_other_form = |change: &Change| match &change.effect {
+            Effect::Resized { from, to } | Effect::Limited { from, to } => {
+                let is_number = |name: &str| name.starts_with(['i', 'u']);
+                is_number(from) && to == "Decimal" || from == "Decimal" && is_number(to)
+            }
+            _ => has_other_name(change),
+        };
+        let breaks_events = |change: &Change| {
+            let is_other = change.is_loss() || has_other_name(change) || change.effect == Effect::Required;
+            is_other && !plan.consumers.is_empty()
+        };
+        Affected {
+            broken_messages: broken(Part::Message),
+            broken_replies: broken(Part::Reply),
+            limited_messages: unless_broken(Part::Message, &Change::is_limit),
+            limited_replies: unless_broken(Part::Reply, &Change::is_limit),
+            broken_json: unless_broken(Part::Message, &has_other_name),
+            changed_json: unless_broken(Part::Reply, &has_other_form),
+            broken_events: roots(Part::Reply, &breaks_events),
+        }
+    }
 }
 
 pub(super) fn to_json(plan: &BTreeMap<String, TypePlan>) -> Value {
     let type_json = |(name, of): (&String, &TypePlan)| {
+        let affected = Affected::of(of);
         json!({
             "type": name,
             "actors": of.actors,
             "changes": of.changes.iter().map(change_json).collect::<Value>(),
-            "broken_messages": broken(of, Part::Message),
-            "broken_replies": broken(of, Part::Reply),
+            "broken_messages": affected.broken_messages,
+            "broken_replies": affected.broken_replies,
+            "limited_messages": affected.limited_messages,
+            "limited_replies": affected.limited_replies,
+            "broken_json_messages": affected.broken_json,
+            "changed_json_replies": affected.changed_json,
+            "broken_events": affected.broken_events,
+            "consumers": of.consumers,
         })
     };
     plan.iter().map(type_json).collect()
@@ -75,8 +144,10 @@ fn change_json(change: &Change) -> Value {
     };
     let kind = match change.effect {
         Effect::Added => "added",
+        Effect::Required if change.part == Part::Reply => "added",
         Effect::Required => "required",
-        Effect::Resized { .. } => "resized",
+        Effect::Resized { .. } | Effect::Limited { .. } => "resized",
+        Effect::Trimmed => "trimmed",
         Effect::Renamed { .. } => "renamed",
         Effect::Dropped => "dropped",
         Effect::Removed => "removed",

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use ringhold_actor::schema::Schema;
+use ringhold_actor::schema::lineage::retranslated;
+use ringhold_actor::schema::{Schema, translated};
 use ringhold_actor::suggest;
 use serde_json::{Value, json};
 
@@ -21,6 +22,9 @@ use crate::export::rows::RowFile;
 use crate::export::{Export, MANIFEST, Manifest};
 use crate::load::options::FileArgs;
 use ringhold_node::runtime::time::utc;
+
+/// These releases [translated](translated) Python classes to other layouts.
+const EARLY_RELEASES: [&str; 3] = ["0.1.", "0.2.", "0.3."];
 
 pub fn import(globals: &Globals, args: &ImportArgs, output: Output) -> Result<u8, Failure> {
     let has_file_options = args.read != FileArgs::default();
@@ -54,12 +58,15 @@ fn import_from(globals: &Globals, args: &ImportArgs, folder: &Path, output: Outp
         }
         // An import for one tenant changes shared types only on request.
         let is_meant = |file: &RowFile| args.type_name.is_some() || !scope.is_foreign(&file.schema);
-        let (files, left_out): (Vec<RowFile>, Vec<RowFile>) = files.into_iter().partition(is_meant);
+        let (mut files, left_out): (Vec<RowFile>, Vec<RowFile>) = files.into_iter().partition(is_meant);
         let left_out: Vec<String> = left_out.into_iter().map(|file| file.schema.name).collect();
         let notes = left_out.iter().map(|name| {
             format!("left out: `{name}`, which all tenants share here; `--tenant default --type {name}` imports it\n")
         });
         let notes: String = notes.collect();
+        if EARLY_RELEASES.iter().any(|early| manifest.origin.release.starts_with(early)) {
+            convert_translated(&scope, &mut files).await?;
+        }
         check_rights(&scope, files.iter().map(|file| &file.schema)).await?;
         if !args.yes && !files.is_empty() {
             confirm(output, format!("{notes}{}", question(&scope, manifest, &files, args.replace)), "Import them?")
@@ -86,6 +93,23 @@ fn import_from(globals: &Globals, args: &ImportArgs, folder: &Path, output: Outp
         });
         Ok(exit::OK)
     })
+}
+
+/// Converts the actors of Python classes that an early release has exported, unless the cluster knows their layouts from its deploys.
+async fn convert_translated(scope: &Scope<'_>, files: &mut [RowFile]) -> Result<(), Failure> {
+    let admin = scope.client.admin();
+    if !admin.program_source(None).await.is_ok_and(|source| translated::is_later(&source.text)) {
+        return Ok(());
+    }
+    for file in files {
+        let now = scope.schema(&file.schema.name)?;
+        if admin.schema(None, file.schema.layout_hash()).await.is_none()
+            && let Some(version) = retranslated(&file.schema, now)
+        {
+            *file = file.converted(&version, now)?;
+        }
+    }
+    Ok(())
 }
 
 fn question(scope: &Scope<'_>, manifest: &Manifest, files: &[RowFile], replaces: bool) -> String {

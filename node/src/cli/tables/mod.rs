@@ -114,6 +114,7 @@ impl From<crate::export::Error> for Failure {
             Error::Table(error) => error.into(),
             Error::Edit(error) => error.into(),
             Error::Folder(error) => error.into(),
+            Error::NotConverted { .. } => Failure::coded(crate::client::Code::DataLoss, error.to_string()),
             Error::NoExport { .. } => Failure::usage(error.to_string()),
             _ => Failure::new(exit::FAILED, error.to_string()),
         }

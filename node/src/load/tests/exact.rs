@@ -1,4 +1,4 @@
-//! Cells for decimals, dates and sets.
+//! Cells for decimals, dates, sets and fields with defaults.
 
 use super::*;
 
@@ -10,6 +10,10 @@ pub mod invoice {
         pub due: Date,
         pub created: Timestamp,
         pub seats: Set<u8, 3>,
+        #[default(30)]
+        pub days: u16,
+        #[default("EUR")]
+        pub currency: Text<3>,
     }
 
     pub enum Message {
@@ -58,4 +62,16 @@ fn a_date_is_the_day_in_the_file_in_every_zone() {
 fn a_set_with_an_item_twice_is_refused() {
     assert_eq!(column("seats", "id;seats\n1;[3, 1]\n2;{4,5}\n", ""), Ok(json!([[3, 1], [4, 5]])));
     refused(column("seats", "id;seats\n1;[3, 1, 3]\n", ""), "each item of a set once");
+}
+
+#[test]
+fn a_field_without_a_column_or_with_a_blank_cell_gets_its_default() {
+    assert_eq!(column("days", "id,total\n1,5\n", ""), Ok(json!([30])));
+    assert_eq!(column("days", "id,days\n1,0\n2,\n3,256\n", ""), Ok(json!([0, 30, 256])));
+    assert_eq!(
+        column("days", r#"[{"id": 1, "days": null}, {"id": 2, "tip": 1}, {"id": 3, "days": 0}]"#, ""),
+        Ok(json!([30, 30, 0]))
+    );
+    assert_eq!(column("currency", "id,currency\n1,A\n2,\n", ""), Ok(json!(["A", ""])));
+    refused(column("days", "id,dayz\n1,5\n", ""), "but there is `dayz`");
 }

@@ -146,6 +146,6 @@ fn the_hash_of_a_state_tells_layouts_apart_and_is_the_same_in_every_build() {
     assert_ne!(state_hash(&state()), state_hash(&awkward::State::describe()));
     let described =
         r#"Struct(Struct { name: "(u8)", size: 1, align: 1, fields: [Field { name: "0", offset: 0, ty: U8 }] })"#;
-    let ty = Type::structure("(u8)", 1, 1, &[("0", 0, u8::describe)]);
+    let ty = Type::structure("(u8)", 1, 1, &[("0", 0, u8::describe, None)]);
     assert_eq!(state_hash(&ty), ringhold_actor::id::fnv1a(described.as_bytes()));
 }

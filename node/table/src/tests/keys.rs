@@ -10,7 +10,7 @@ use ringhold_actor::schema::{Schema, Type};
 use crate::{Filter, Row, Rows, Selection};
 
 fn schema(key: KeyType) -> Schema {
-    let state = Type::structure("State", 8, 8, &[("cents", 0, i64::describe)]);
+    let state = Type::structure("State", 8, 8, &[("cents", 0, i64::describe, None)]);
     let message = Type::enumeration("Message", 4, 4, &[("Read", &[])]);
     let reply = message.clone();
     Schema { name: "account".into(), about: String::new(), threads_per_actor: 1, state, message, reply }.with_key(key)

@@ -142,8 +142,12 @@ fn an_actor_export_is_refused_or_has_valid_states() {
     // The state contains an enum, an array and a bool, so not every byte pattern is valid.
     let mut schema = account::Actor::schema();
     let flags = || Type::Array(Box::new(Type::Bool), 8);
-    schema.state =
-        Type::structure("State", 24, 8, &[("last", 0, || account::Actor::schema().reply), ("flags", 16, flags)]);
+    schema.state = Type::structure(
+        "State",
+        24,
+        8,
+        &[("last", 0, || account::Actor::schema().reply, None), ("flags", 16, flags, None)],
+    );
     let row_bytes = 20 + schema.state.size();
     let manifest = json!({
         "format": 1, "cluster": {"name": "fuzz", "id": ""}, "release": "0.1.0", "tenant": "default", "filter": null, "at": "", "at_us": 1,

@@ -1,5 +1,8 @@
 // Translated from Python by `ringhold translate`. Edit the Python, and translate it again.
+//@ translation 2
 //@ cause overflow = OverflowError: the number does not fit into 64 bits
+//@ cause decimal overflow = OverflowError: the decimal has too many digits, or is no finite number
+//@ cause date out of range = OverflowError: date value out of range
 //@ cause division by zero = ZeroDivisionError: division by zero
 //@ cause index out of bounds = IndexError: index out of range
 

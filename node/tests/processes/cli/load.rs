@@ -85,7 +85,7 @@ fn files_are_checked_whole_and_then_loaded() {
 
     write("some.csv", "id,balance\n7,70\nalice,5\n");
     let import = "actor import some.csv --type account --key id --yes";
-    user.run(import).ends(0).prints("1 created, 1 existed").says("become zero or empty: operations");
+    user.run(import).ends(0).prints("1 created, 1 existed").says("start as in a new actor: operations");
     assert_eq!((&user.json(&format!("{import} --replace"))["replaced"], user.deposit("7", 0)), (&json!(2), 70));
     for (line, says) in [
         ("actor import some.csv --key id", "--type"),

@@ -24,7 +24,7 @@ use crate::testkit;
 use crate::testkit::scripted::{self};
 
 fn field(name: &str, offset: u32, ty: Type) -> Field {
-    Field { name: name.into(), offset, ty }
+    Field::new(name, offset, ty)
 }
 
 fn variant(name: &str, fields: Vec<Field>) -> Variant {

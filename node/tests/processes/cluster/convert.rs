@@ -97,8 +97,13 @@ fn states_are_converted_and_a_removed_message_becomes_a_letter() {
     a.json(&["deploy", "--rollback"]);
     assert_eq!(state(&a), json!({"deposits": 0, "balance": -5, "note": 0}));
     a.json(&["deadletter", "retry", "--all", "--yes"]);
-    let refused = a.fails(&["deploy", "--rollback", "1", "--drop", "counter.deposits"]);
-    assert!(refused.contains("changes `balance` from i64 to i32"), "{refused}");
+    pay(&a, i32::MIN);
+    let rollback = ["deploy", "--rollback", "1", "--drop", "counter.deposits"];
+    let refused = a.fails(&rollback);
+    assert!(refused.contains("1 actor of `counter`: in counter 7, `balance` contains -2147483653"), "{refused}");
+    pay(&a, 5);
+    a.json(&rollback);
+    assert_eq!(state(&a), json!({"balance": i32::MIN, "note": 0}));
 }
 
 #[test]

@@ -10,13 +10,11 @@
 //!
 //! Release 0.3.0 stored the values of Python classes in the general forms.
 
-use super::{Filled, Misfit, require};
+use super::{Filled, Fit, misfit, shown};
 use crate::decimal::{Decimal, TEXT_BYTES};
 use crate::id::unpadded;
-use crate::json::{self, TypeNames};
 use crate::plain::Plain;
 use crate::schema::{Collection, Shape, Type};
-use crate::suggest::excerpt;
 use crate::time::{Date, Kind, Timestamp};
 
 const FITS: &str = "the bytes have the size of their type";
@@ -37,36 +35,47 @@ pub(in crate::schema) fn collections<'a>(from: &'a Type, to: &'a Type) -> Option
     }
 }
 
-/// Returns whether [`convert`] takes these types.
-pub(super) fn converts(from: &Type, to: &Type) -> bool {
+/// Returns which values [`convert`] takes.
+pub(super) fn fit(from: &Type, to: &Type) -> Fit {
+    let holds = |bytes: usize, capacity: usize| if bytes <= capacity { Fit::Always } else { Fit::Depends };
+    match (from.shape(), to.shape()) {
+        _ if is_specific(from, to) => Fit::Depends,
+        _ if to.is_uuid() => Fit::Never,
+        (Shape::Text(bytes), Shape::Text(capacity)) => holds(bytes, capacity),
+        (Shape::Decimal, Shape::Text(capacity)) => holds(TEXT_BYTES, capacity),
+        (Shape::Time(Kind::Date), Shape::Time(Kind::Timestamp)) => Fit::Always,
+        _ => Fit::Never,
+    }
+}
+
+/// Returns whether `to` is the specific form of the single value `from`.
+pub(super) fn is_specific(from: &Type, to: &Type) -> bool {
     match (from.shape(), to.shape()) {
         (Shape::Text(_), Shape::Decimal) => !from.is_uuid(),
-        (Shape::Decimal, Shape::Text(capacity)) => capacity >= TEXT_BYTES,
-        (Shape::Time(Kind::Timestamp), Shape::Time(Kind::Date))
-        | (Shape::Time(Kind::Date), Shape::Time(Kind::Timestamp)) => true,
+        (Shape::Time(Kind::Timestamp), Shape::Time(Kind::Date)) => true,
         _ => false,
     }
 }
 
-/// Returns whether `to` is a specific form of `from`, or has other keys. Keys can become equal by losing a field.
-pub(super) fn is_narrower(from: &Type, to: &Type) -> bool {
-    match (from.shape(), to.shape()) {
-        (Shape::Text(_), Shape::Decimal) | (Shape::Time(Kind::Timestamp), Shape::Time(Kind::Date)) => true,
-        (Shape::Ring(_), Shape::Set(_) | Shape::Map(_)) | (Shape::Map(_), Shape::Set(_)) => true,
-        (Shape::Map(was) | Shape::Set(was), Shape::Map(is) | Shape::Set(is)) => may_merge_keys(&was, &is),
-        _ => false,
-    }
+/// Returns whether an entry may be refused although its parts fit.
+pub(in crate::schema) fn may_refuse_entries(from: &Collection, to: &Collection) -> bool {
+    may_repeat_keys(from, to) || from.is_map() && to.is_set()
 }
 
-fn may_merge_keys(from: &Collection, to: &Collection) -> bool {
+/// Returns whether a set or a map may get a key twice. Keys can become equal by losing a field.
+pub(super) fn may_repeat_keys(from: &Collection, to: &Collection) -> bool {
     let (was, is) = (from.columns[0].1, to.columns[0].1);
-    matches!(was.shape(), Shape::Tuple(_) | Shape::Struct(_) | Shape::Option(_)) && was != is
+    let may_merge = || matches!(was.shape(), Shape::Tuple(_) | Shape::Struct(_) | Shape::Option(_)) && was != is;
+    to.head_at.is_none() && (from.head_at.is_some() || may_merge())
 }
 
 /// Converts a single value to its other form.
 pub(super) fn convert(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> Filled {
     let refuse = |why: String| misfit(format!("contains {}, which is no {}: {why}", shown(from, bytes), to.name()));
     let converted = match (from.shape(), to.shape()) {
+        (Shape::Text(capacity), Shape::Text(_)) if from.is_uuid() || !to.is_uuid() => {
+            bytes[..bytes[..capacity].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)].to_vec()
+        }
         (Shape::Text(capacity), Shape::Decimal) => match unpadded(&bytes[..capacity]) {
             // This was the zero of a Python class's `Decimal`.
             [] if capacity == TEXT_BYTES => Vec::new(),
@@ -79,36 +88,11 @@ pub(super) fn convert(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> F
         (Shape::Time(Kind::Date), Shape::Time(Kind::Timestamp)) => {
             Date::from_bytes(bytes).expect(FITS).midnight().to_bytes()
         }
-        _ => return Err(Misfit::Layout),
+        _ => return Err(misfit(format!("contains {}, which is no {}", shown(from, bytes), to.name()))),
     };
-    require(converted.len() <= to.size())?;
+    if converted.len() > to.size() {
+        return Err(refuse(format!("it has {} bytes", converted.len())));
+    }
     out[..converted.len()].copy_from_slice(&converted);
     Ok(())
-}
-
-/// Finishes a collection whose corresponding columns have been converted.
-pub(super) fn complete(from: &Collection, to: &Collection, bytes: &[u8], out: &mut [u8]) -> Filled {
-    if from.is_set() && to.is_map() {
-        let start = to.offset(1, 0);
-        out[start..][..from.slots(bytes).len()].fill(true.into());
-    } else if from.is_map()
-        && to.is_set()
-        && let Some(slot) = from.slots(bytes).find(|slot| bytes[from.offset(1, *slot)] == 0)
-    {
-        let key = shown(from.columns[0].1, &bytes[from.offset(0, slot)..]);
-        return Err(misfit(format!("maps {key} to `false`, which a set cannot express")));
-    }
-    let may_repeat = to.head_at.is_none() && (from.head_at.is_some() || may_merge_keys(from, to));
-    match may_repeat.then(|| to.repeated_key(out)).flatten() {
-        Some(at) => Err(misfit(format!("contains {} twice", shown(to.columns[0].1, &out[at..])))),
-        None => Ok(()),
-    }
-}
-
-fn misfit(why: String) -> Misfit {
-    Misfit::Value { path: String::new(), why }
-}
-
-fn shown(ty: &Type, bytes: &[u8]) -> String {
-    excerpt(&json::from_bytes(ty, bytes, &TypeNames::default()).unwrap_or_default().to_string()).to_string()
 }

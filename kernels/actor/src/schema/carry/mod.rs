@@ -1,27 +1,44 @@
-//! Converts values from one layout to another. Fields and variants that have the same name in both are carried over.
+//! Converts values from one layout to another. Fields and variants that have the same name in both are carried over, and a value
+//! either stays the same or is refused.
 
+mod differences;
 mod forms;
+mod losses;
+mod numbers;
 
-use crate::id::KeyType;
-use crate::schema::{Collection, Enum, Field, ScalarValue, Schema, Shape, Type, Variant};
-pub(super) use forms::collections;
+use std::collections::HashSet;
+
+use crate::json::{self, TypeNames};
+use crate::schema::{Collection, Enum, Field, Shape, Type, meaning};
+use crate::suggest::excerpt;
+pub use differences::differences;
+pub(super) use forms::{collections, may_refuse_entries};
+pub use losses::lost;
+pub(super) use losses::{Fit, depends_on_values, leaf_fit, refuses_every_value};
 
 /// In a [view](super::lineage), the name of a field or variant that has no counterpart. A value that contains it cannot be carried.
 pub(super) const GONE: &str = "!";
-/// In a view, the name of a field whose values are discarded.
+/// In a view, the name of a field whose values are discarded. As the name of an `Option`'s `None`, it stands for the default.
 pub(super) const DROPPED: &str = "-";
+/// In a view, this precedes the name of a field whose values are discarded where they do not fit.
+pub(super) const TRIMMED: char = '?';
 
-/// Converts a value to the type `to`. Each part goes to the part with the same name, whose type is the same or wider, and the
-/// rest is zero. Returns `None` if a part of the value has no counterpart.
+/// Returns the name of a field's counterpart.
+pub(super) fn unmarked(name: &str) -> &str {
+    name.trim_start_matches(TRIMMED)
+}
+
+/// Converts a value to the type `to`. Each part goes to the part with the same name, and added fields get their defaults or are zero.
+/// Returns `None` if a part of the value has no counterpart, or does not fit it.
 pub fn carry(from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>> {
     Direction::Forward.convert(from, to, bytes).ok()
 }
 
-/// Like [`carry`], but also for a reader whose layout `to` is the earlier one. That reader does not get the added fields. Returns
-/// `None` if each layout has a field that the other lacks, because the field may have been renamed.
+/// Converts a value for a reader whose layout `to` is an earlier or a later one. The reader does not get the fields that it lacks.
+/// Returns `None` if the value lacks a field that has no default, or if each layout has a field that the other lacks, because that
+/// may have been renamed.
 pub fn carry_either_way(from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>> {
-    carry(from, to, bytes)
-        .or_else(|| Direction::Back.convert(from, to, bytes).ok().filter(|value| carry(to, from, value).is_some()))
+    Direction::Back.convert(from, to, bytes).ok()
 }
 
 /// Which of the two layouts decides whether a conversion is complete.
@@ -29,7 +46,11 @@ pub fn carry_either_way(from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>>
 pub(super) enum Direction {
     /// Every part of the value needs a counterpart.
     Forward,
-    /// For a reader that knows an earlier layout. It does not get the added fields, and a widened value must fit its type.
+    /// Like `Forward`, within a field that is [`TRIMMED`]: collections leave out the entries that do not fit.
+    Trimming,
+    /// Like `Forward`, and an added field needs a default.
+    Strict,
+    /// For a reader, as in [`carry_either_way`]. A float is rounded to the reader's width.
     Back,
 }
 
@@ -39,6 +60,8 @@ pub(super) enum Misfit {
     Layout,
     /// The counterpart's type has no such value. `why` follows the path in a sentence.
     Value { path: String, why: String },
+    /// It is a variant that has no counterpart.
+    Variant { path: String },
 }
 
 type Filled = Result<(), Misfit>;
@@ -47,9 +70,17 @@ fn require(has_counterpart: bool) -> Filled {
     if has_counterpart { Ok(()) } else { Err(Misfit::Layout) }
 }
 
+fn misfit(why: String) -> Misfit {
+    Misfit::Value { path: String::new(), why }
+}
+
+fn shown(ty: &Type, bytes: &[u8]) -> String {
+    excerpt(&json::from_bytes(ty, bytes, &TypeNames::default()).unwrap_or_default().to_string()).to_string()
+}
+
 impl Misfit {
     fn within(mut self, field: &str) -> Misfit {
-        if let Misfit::Value { path, .. } = &mut self {
+        if let Misfit::Value { path, .. } | Misfit::Variant { path } = &mut self {
             *path = if path.is_empty() { field.into() } else { format!("{field}.{path}") };
         }
         self
@@ -63,254 +94,159 @@ impl Direction {
     }
 
     fn fill(self, from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> Filled {
-        match (from, to) {
-            (Type::Struct(was), Type::Struct(is)) => match (from.shape(), to.shape()) {
-                (Shape::Time(was), Shape::Time(is)) if was == is => copy(to, bytes, out),
-                (Shape::Decimal, Shape::Decimal) => copy(to, bytes, out),
-                (Shape::Text(was), Shape::Text(is)) => {
-                    let (kept, rest) = bytes[..was].split_at(was.min(is));
-                    out[..kept.len()].copy_from_slice(kept);
-                    require(rest.is_empty() || self == Direction::Back && is_zero(rest))
-                }
-                _ if !is_opaque(from) && !is_opaque(to) => self.fields(&was.fields, &is.fields, bytes, out),
-                _ if let Some((was, is)) = collections(from, to) => self.entries(&was, &is, bytes, out),
-                _ => forms::convert(from, to, bytes, out),
-            },
-            (Type::Enum(from), Type::Enum(to)) => {
-                let tag = u32::from_le_bytes(bytes[..4].try_into().expect("an enum has a tag of four bytes"));
-                let variant = from.variants.get(tag as usize).filter(|it| it.name != GONE).ok_or(Misfit::Layout)?;
-                let (tag, to) =
-                    (0u32..).zip(&to.variants).find(|(_, to)| to.name == variant.name).ok_or(Misfit::Layout)?;
-                out[..4].copy_from_slice(&tag.to_le_bytes());
-                match (variant.held(), to.held()) {
-                    (Some(was), Some(is)) => {
-                        self.fill(&was.ty, &is.ty, &bytes[was.offset as usize..], &mut out[is.offset as usize..])
-                    }
-                    _ => self.fields(&variant.fields, &to.fields, bytes, out).map_err(|why| why.within(&to.name)),
-                }
+        match (from.shape(), to.shape()) {
+            (Shape::Scalar(was), Shape::Scalar(is)) if was == is => copy(to, bytes, out),
+            (Shape::Time(was), Shape::Time(is)) if was == is => copy(to, bytes, out),
+            (Shape::Decimal, Shape::Decimal) | (Shape::ActorId, Shape::ActorId) => copy(to, bytes, out),
+            (Shape::Option(_), Shape::Option(_)) if bytes[0] == 0 => Ok(()),
+            (Shape::Option(_), _) if bytes[0] == 0 => Err(misfit(format!("is None, which is no {}", to.name()))),
+            (Shape::Option(was), Shape::Option(is)) => self.some(&was.ty, is, &bytes[was.offset as usize..], out),
+            (Shape::Option(was), _) => self.fill(&was.ty, to, &bytes[was.offset as usize..], out),
+            (_, Shape::Option(is)) => self.some(from, is, bytes, out),
+            (Shape::Tuple(_) | Shape::Struct(_), Shape::Tuple(_) | Shape::Struct(_)) => {
+                self.fields(from.fields(), to.fields(), bytes, out)
             }
-            (Type::Array(item, _), _) if item.scalar().is_some() && from == to => copy(to, bytes, out),
-            (Type::Array(from, from_length), Type::Array(to, to_length)) => {
-                let kept = *from_length.min(to_length) as usize;
-                let rest = &bytes[kept * from.size()..*from_length as usize * from.size()];
-                require(from_length <= to_length || self == Direction::Back && is_zero(rest))?;
-                (0..kept).try_for_each(|i| self.fill(from, to, &bytes[i * from.size()..], &mut out[i * to.size()..]))
+            (Shape::Enum(from), Shape::Enum(to)) => self.variant(from, to, bytes, out),
+            (Shape::Array(item, _), _) if item.scalar().is_some() && from == to => copy(to, bytes, out),
+            (Shape::Array(was, was_length), Shape::Array(is, length)) => {
+                let kept = was_length.min(length);
+                let is_rest_zero = || bytes[kept * was.size()..from.size()].iter().all(|byte| *byte == 0);
+                require(was_length <= length || self == Direction::Back && is_rest_zero())?;
+                (0..kept).try_for_each(|i| self.fill(was, is, &bytes[i * was.size()..], &mut out[i * is.size()..]))
             }
-            (Type::F32, Type::F64) => {
-                let value = f32::from_le_bytes(bytes[..4].try_into().expect("four bytes"));
-                out[..8].copy_from_slice(&f64::from(value).to_le_bytes());
-                Ok(())
+            _ if let Some((was, is)) = collections(from, to) => self.entries(&was, &is, bytes, out),
+            _ if numbers::fit(from, to) != Fit::Never => {
+                numbers::convert(from, to, bytes, out, self == Direction::Back)
             }
-            _ if from == to => copy(to, bytes, out),
-            _ => require(widen(from, to, bytes, out) || self == Direction::Back && narrow(from, to, bytes, out)),
+            _ => forms::convert(from, to, bytes, out),
         }
+    }
+
+    fn some(self, from: &Type, some: &Field, bytes: &[u8], out: &mut [u8]) -> Filled {
+        out[0] = 1;
+        self.fill(from, &some.ty, bytes, &mut out[some.offset as usize..])
+    }
+
+    /// A view may give several variants the same name. The first one that holds the value is taken.
+    fn variant(self, from: &Enum, to: &Enum, bytes: &[u8], out: &mut [u8]) -> Filled {
+        let tag = u32::from_le_bytes(bytes[..4].try_into().expect("an enum has a tag of four bytes"));
+        let variant = from.variants.get(tag as usize).ok_or(Misfit::Layout)?;
+        let mut failure = Misfit::Variant { path: String::new() };
+        for (tag, target) in (0u32..).zip(&to.variants).filter(|(_, it)| it.name == variant.name && it.name != GONE) {
+            out[..4].copy_from_slice(&tag.to_le_bytes());
+            let filled = match (variant.held(), target.held()) {
+                (Some(was), Some(is)) if was.name == is.name => {
+                    self.fill(&was.ty, &is.ty, &bytes[was.offset as usize..], &mut out[is.offset as usize..])
+                }
+                _ => self.fields(&variant.fields, &target.fields, bytes, out).map_err(|why| why.within(&target.name)),
+            };
+            let Err(why) = filled else { return Ok(()) };
+            failure = why;
+            out[..to.size as usize].fill(0);
+        }
+        Err(failure)
     }
 
     /// Carries the items or entries of a collection over in their order, to the first slots.
     fn entries(self, from: &Collection, to: &Collection, bytes: &[u8], out: &mut [u8]) -> Filled {
         let slots = from.slots(bytes);
-        require(slots.len() <= to.capacity)?;
-        to.set_len(out, slots.len());
-        for (position, slot) in slots.enumerate() {
-            for (column, ((_, was), (_, is))) in from.columns.iter().zip(&to.columns).enumerate() {
-                self.fill(was, is, &bytes[from.offset(column, slot)..], &mut out[to.offset(column, position)..])?;
+        if slots.len() > to.capacity && self != Direction::Trimming {
+            return Err(misfit(format!("has {} entries, and the new capacity is {}", slots.len(), to.capacity)));
+        }
+        let mut keys = forms::may_repeat_keys(from, to).then(HashSet::new);
+        let mut len = 0;
+        for slot in slots {
+            if len == to.capacity {
+                break;
+            }
+            let filled = self.entry((from, slot), (to, len), bytes, out);
+            match filled.and_then(|()| keys.as_mut().map_or(Ok(()), |keys| add_key(keys, to, len, out))) {
+                Ok(()) => len += 1,
+                Err(why) if self != Direction::Trimming => return Err(why),
+                Err(_) => {
+                    for (column, (_, item)) in to.columns.iter().enumerate() {
+                        out[to.offset(column, len)..][..item.size()].fill(0);
+                    }
+                }
             }
         }
-        forms::complete(from, to, bytes, out)
+        to.set_len(out, len);
+        Ok(())
+    }
+
+    fn entry(
+        self,
+        (from, slot): (&Collection, usize),
+        (to, position): (&Collection, usize),
+        bytes: &[u8],
+        out: &mut [u8],
+    ) -> Filled {
+        for (column, ((_, was), (_, is))) in from.columns.iter().zip(&to.columns).enumerate() {
+            self.fill(was, is, &bytes[from.offset(column, slot)..], &mut out[to.offset(column, position)..])?;
+        }
+        if from.is_set() && to.is_map() {
+            out[to.offset(1, position)] = true.into();
+        } else if from.is_map() && to.is_set() && bytes[from.offset(1, slot)] == 0 {
+            let key = shown(from.columns[0].1, &bytes[from.offset(0, slot)..]);
+            return Err(misfit(format!("maps {key} to `false`, which a set cannot express")));
+        }
+        Ok(())
     }
 
     fn fields(self, from: &[Field], to: &[Field], bytes: &[u8], out: &mut [u8]) -> Filled {
-        require(self == Direction::Forward || to.iter().all(|to| to.name != GONE))?;
-        for from in from.iter().filter(|from| from.name != DROPPED) {
-            match to.iter().find(|to| to.name == from.name) {
-                Some(to) => self
-                    .fill(&from.ty, &to.ty, &bytes[from.offset as usize..], &mut out[to.offset as usize..])
-                    .map_err(|why| why.within(&to.name))?,
-                None => require(self == Direction::Back)?,
+        let mut carried = 0;
+        let mut is_any_missing = false;
+        for target in to {
+            let out = &mut out[target.offset as usize..];
+            let name = unmarked(&target.name);
+            match from.iter().find(|field| unmarked(&field.name) == name && name != DROPPED && name != GONE) {
+                Some(field) => {
+                    self.field(field, target, &bytes[field.offset as usize..], out).map_err(|why| why.within(name))?;
+                    carried += 1;
+                }
+                None => {
+                    require(self != Direction::Back || name == DROPPED || name != GONE && target.may_be_omitted())?;
+                    if self == Direction::Strict && !target.may_be_omitted() {
+                        return Err(misfit("is new, and has no default".into()).within(name));
+                    }
+                    is_any_missing |= name != DROPPED;
+                    target.write_initial(out);
+                }
             }
+        }
+        let is_any_left = carried < from.iter().filter(|field| field.name != DROPPED).count();
+        require(!is_any_left || self == Direction::Back && !is_any_missing)
+    }
+
+    fn field(self, from: &Field, to: &Field, bytes: &[u8], out: &mut [u8]) -> Filled {
+        if none_is_default(&from.ty) && bytes[0] == 0 {
+            to.write_initial(out);
+        } else if !from.name.starts_with(TRIMMED) {
+            self.fill(&from.ty, &to.ty, bytes, out)?;
+        } else if Direction::Trimming.fill(&from.ty, &to.ty, bytes, out).is_err() {
+            out[..to.ty.size()].fill(0);
+            to.write_initial(out);
         }
         Ok(())
     }
 }
 
+/// Returns whether this is the view of an `Option` whose `None` stands for the field's default.
+pub(super) fn none_is_default(ty: &Type) -> bool {
+    matches!(ty, Type::Enum(of) if of.optional().is_some() && of.variants[0].name == DROPPED)
+}
+
+/// Fails if the key in this slot equals an earlier one.
+fn add_key(keys: &mut HashSet<Vec<u8>>, of: &Collection, slot: usize, bytes: &[u8]) -> Filled {
+    let (ty, key) = (of.columns[0].1, &bytes[of.offset(0, slot)..]);
+    let mut value = Vec::new();
+    meaning::write(ty, ty, key, &mut value);
+    if keys.insert(value) { Ok(()) } else { Err(misfit(format!("contains {} twice", shown(ty, key)))) }
+}
+
 fn copy(ty: &Type, bytes: &[u8], out: &mut [u8]) -> Filled {
     out[..ty.size()].copy_from_slice(&bytes[..ty.size()]);
     Ok(())
-}
-
-fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().all(|byte| *byte == 0)
-}
-
-/// Returns whether this is a built-in struct whose fields must not be matched by name with those of another type.
-fn is_opaque(ty: &Type) -> bool {
-    matches!(ty.shape(), Shape::Ring(_) | Shape::Map(_) | Shape::Set(_) | Shape::Time(_) | Shape::Decimal)
-}
-
-/// Returns whether `to` is a larger integer type that holds every value of `from`.
-fn is_wider(from: &Type, to: &Type) -> bool {
-    let range = |ty: &Type| ty.scalar()?.range();
-    let Some((from, to)) = range(from).zip(range(to)) else { return false };
-    from != to && to.contains(from.start()) && to.contains(from.end())
-}
-
-fn widen(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
-    if !is_wider(from, to) {
-        return false;
-    }
-    let is_negative = from.scalar().is_some_and(|from| from.is_signed()) && bytes[from.size() - 1] & 0x80 != 0;
-    out[..to.size()].fill(if is_negative { 0xff } else { 0 });
-    out[..from.size()].copy_from_slice(&bytes[..from.size()]);
-    true
-}
-
-/// Converts a number to a narrower type, if it is within that type's range. A float is rounded.
-fn narrow(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> bool {
-    let value = match from.scalar().and_then(|from| from.read(bytes)) {
-        Some(ScalarValue::F64(value)) if *to == Type::F32 => {
-            out[..4].copy_from_slice(&(value as f32).to_le_bytes());
-            return (value as f32).is_finite() == value.is_finite();
-        }
-        Some(ScalarValue::Unsigned(value)) => i128::from(value),
-        Some(ScalarValue::Signed(value)) => i128::from(value),
-        _ => return false,
-    };
-    let fits = to.scalar().and_then(|to| to.range()).is_some_and(|range| range.contains(&value));
-    if fits {
-        out[..to.size()].copy_from_slice(&value.to_le_bytes()[..to.size()]);
-    }
-    fits
-}
-
-/// Describes the first field or variant that [`carry`] would lose because it has no counterpart. If arrays are `fixed`, an array
-/// that grows counts too, because the items of a ring buffer have other positions in a longer array.
-pub fn lost(from: &Type, to: &Type, fixed: bool) -> Option<String> {
-    lost_in(from, to, from.name(), Strictness { is_fixed: fixed, is_certain: false })
-}
-
-/// Returns whether [`carry`] may refuse a value, although nothing is [`lost`]: a text may be no decimal, for example.
-pub(super) fn depends_on_values(from: &Type, to: &Type) -> bool {
-    lost_in(from, to, String::new(), Strictness { is_fixed: false, is_certain: true }).is_some()
-}
-
-#[derive(Clone, Copy)]
-struct Strictness {
-    /// Arrays must keep their lengths.
-    is_fixed: bool,
-    /// Every value must convert.
-    is_certain: bool,
-}
-
-fn lost_in(from: &Type, to: &Type, path: String, strictness: Strictness) -> Option<String> {
-    let changed = || Some(format!("`{path}` was {} and is {}", from.name(), to.name()));
-    match (from, to) {
-        (Type::Struct(was), Type::Struct(is)) => match (from.shape(), to.shape()) {
-            _ if to.is_uuid() && !from.is_uuid() => changed(),
-            // A text keeps its meaning when its capacity grows.
-            (Shape::Text(was), Shape::Text(is)) if was <= is => None,
-            _ if strictness.is_certain && forms::is_narrower(from, to) => changed(),
-            _ if let Some((was, is)) = collections(from, to).filter(|(was, is)| was.capacity <= is.capacity) => {
-                let mut columns = was.columns.iter().zip(&is.columns);
-                columns.find_map(|((_, was), (_, is))| lost_in(was, is, format!("{path}[..]"), strictness))
-            }
-            (Shape::Time(was), Shape::Time(is)) if was == is => None,
-            (Shape::Decimal, Shape::Decimal) => None,
-            _ if forms::converts(from, to) => None,
-            _ if is_opaque(from) || is_opaque(to) => changed(),
-            _ => lost_of(&was.fields, &is.fields, &path, strictness),
-        },
-        (Type::Enum(from), Type::Enum(to)) => from.variants.iter().find_map(|variant| {
-            let path = format!("{path}::{}", variant.name);
-            match to.variants.iter().find(|to| to.name == variant.name) {
-                Some(to) => lost_of(&variant.fields, &to.fields, &path, strictness),
-                None => Some(format!("`{path}` is gone")),
-            }
-        }),
-        (Type::Array(from, was), Type::Array(to, is)) if was == is || was < is && !strictness.is_fixed => {
-            lost_in(from, to, format!("{path}[..]"), strictness)
-        }
-        (Type::Array(_, from_length), Type::Array(_, to_length)) if from_length < to_length => Some(format!(
-            "`{path}` grows from {from_length} to {to_length} items, and their positions may be significant"
-        )),
-        (Type::F32, Type::F64) => None,
-        _ if from == to || is_wider(from, to) => None,
-        _ => changed(),
-    }
-}
-
-fn lost_of(from: &[Field], to: &[Field], path: &str, strictness: Strictness) -> Option<String> {
-    from.iter().filter(|field| field.name != DROPPED).find_map(|field| {
-        let path = format!("{path}.{}", field.name);
-        match to.iter().find(|to| to.name == field.name) {
-            Some(to) => lost_in(&field.ty, &to.ty, path, strictness),
-            None => Some(format!("`{path}` is gone")),
-        }
-    })
-}
-
-/// Lists the differences between two layouts of one actor type, field by field.
-pub fn differences(from: &Schema, to: &Schema) -> Vec<String> {
-    let mut all = Vec::new();
-    if from.key_type() != to.key_type() {
-        all.push(format!("the keys were {} and are {}", from.key_type(), to.key_type()));
-    }
-    let (from, to) = (from.clone().with_key(KeyType::Untyped), to.clone().with_key(KeyType::Untyped));
-    for (from, to) in [(&from.state, &to.state), (&from.message, &to.message), (&from.reply, &to.reply)] {
-        differ(from, to, &from.name(), &mut all);
-    }
-    all
-}
-
-fn differ(from: &Type, to: &Type, path: &str, all: &mut Vec<String>) {
-    match (from, to) {
-        _ if from == to => {}
-        (Type::Struct(was), Type::Struct(is)) if !is_opaque(from) && !is_opaque(to) || is_same_collection(from, to) => {
-            differ_in(&was.fields, &is.fields, path, all);
-        }
-        (Type::Enum(Enum { variants: from, .. }), Type::Enum(Enum { variants: to, .. })) => {
-            let find = |all: &[Variant], name: &str| all.iter().position(|variant| variant.name == name);
-            for (at, variant) in from.iter().enumerate() {
-                let path = format!("{path}::{}", variant.name);
-                match find(to, &variant.name) {
-                    Some(now) => {
-                        if now != at {
-                            all.push(format!("`{path}` was variant {at} and is variant {now}"));
-                        }
-                        differ_in(&variant.fields, &to[now].fields, &path, all);
-                    }
-                    None => all.push(format!("`{path}` is gone")),
-                }
-            }
-            let new = to.iter().filter(|variant| find(from, &variant.name).is_none());
-            all.extend(new.map(|variant| format!("`{path}::{}` is new", variant.name)));
-        }
-        _ => all.push(format!("`{path}` was {} and is {}", from.name(), to.name())),
-    }
-}
-
-fn is_same_collection(from: &Type, to: &Type) -> bool {
-    from.name() == to.name() && matches!(to.shape(), Shape::Ring(_) | Shape::Map(_) | Shape::Set(_))
-}
-
-fn differ_in(from: &[Field], to: &[Field], path: &str, all: &mut Vec<String>) {
-    for field in from {
-        match to.iter().find(|to| to.name == field.name) {
-            Some(now) if now.ty != field.ty => differ(&field.ty, &now.ty, &format!("{path}.{}", field.name), all),
-            Some(_) => {}
-            None => all.push(format!("`{path}.{}` ({}) is gone", field.name, field.ty.name())),
-        }
-    }
-    for field in to.iter().filter(|to| from.iter().all(|from| from.name != to.name)) {
-        all.push(format!("`{path}.{}` ({}) is new", field.name, field.ty.name()));
-    }
-    let names = |fields: &[Field]| fields.iter().map(|field| field.name.clone()).collect::<Vec<_>>();
-    let (mut was, mut is) = (names(from), names(to));
-    let (in_both, was_all) = (is.clone(), was.clone());
-    was.retain(|name| in_both.contains(name));
-    is.retain(|name| was_all.contains(name));
-    if was != is {
-        all.push(format!("the fields of `{path}` are in a different order"));
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@ use super::*;
 use crate::collections::{Map, Ring, Set};
 use crate::decimal::Decimal;
 use crate::plain::Plain;
-use crate::schema::Struct;
+use crate::schema::{Struct, Variant};
 use crate::text::Text;
 use crate::time::{Date, Duration, Timestamp};
 use crate::trial::Random;
@@ -39,7 +39,7 @@ fn fields_of(random: &mut Random, depth: u32) -> Vec<(String, Type)> {
 fn laid_out(from: u32, fields: Vec<(String, Type)>) -> (Vec<Field>, u32) {
     let mut offset = from;
     let place = |(name, ty): (String, Type)| {
-        let field = Field { name, offset, ty };
+        let field = Field::new(name, offset, ty);
         offset += field.ty.size() as u32;
         field
     };
@@ -191,14 +191,14 @@ fn numbers_grow_with_their_sign() {
     assert_eq!(carried(Type::F32, Type::F64, &1.5f32.to_le_bytes()), Some(1.5f64.to_le_bytes().into()));
     for (from, to) in [(Type::U32, Type::I32), (Type::I32, Type::U64), (Type::U64, Type::U32), (Type::U8, Type::Bool)] {
         assert!(lost(&from, &to, false).is_some(), "{from:?} as {to:?}");
-        assert_eq!(carry(&from, &to, &[1; 8]), None);
+        assert_eq!(carry(&from, &to, &[0xff; 8]), None);
     }
 }
 
 #[test]
-fn either_layout_may_have_more_fields_but_not_both() {
+fn a_reader_may_lack_fields_but_gets_no_invented_ones() {
     let bytes = |names: &[&str]| structure(names.iter().map(|name| (name.to_string(), Type::U8)).collect());
-    assert_eq!(carry_either_way(&bytes(&["a"]), &bytes(&["b", "a"]), &[1]), Some(vec![0, 1]));
+    assert_eq!(carry_either_way(&bytes(&["a"]), &bytes(&["b", "a"]), &[1]), None, "`b` has no default");
     assert_eq!(carry_either_way(&bytes(&["b", "a"]), &bytes(&["a"]), &[2, 1]), Some(vec![1]));
     assert_eq!(carry_either_way(&bytes(&["b", "a"]), &bytes(&["c", "a"]), &[2, 1]), None);
 }
@@ -219,7 +219,7 @@ fn what_would_be_lost_has_a_name() {
     assert_eq!(lost(&Text::<4>::describe(), &Text::<6>::describe(), true), None);
     assert!(lost(&Text::<6>::describe(), &Text::<4>::describe(), false).is_some());
     let mut all = Vec::new();
-    differ(&was, &is, "State", &mut all);
+    differences::differ(&was, &is, "State", &mut all);
     assert_eq!(all, ["`State.cents` (i64) is gone", "`State.amount` (i64) is new"]);
 }
 
@@ -242,7 +242,7 @@ fn text_and_timestamps_become_decimals_and_dates_only_if_they_are_exact() {
     assert_eq!(format!("{converted:?}"), "(Some(-12.50), 0, 2026-01-31)");
     assert_eq!(carried(converted), Some((Some(text("-12.50")), text("0"), day.midnight())));
     assert!(!depends_on_values(&Decimal::describe(), &Text::<40>::describe()));
-    assert!(carried::<_, Text<39>>(Decimal::ZERO).is_none() && carried::<_, Decimal>(day).is_none());
+    assert!(carried::<_, Text<5>>(Decimal::new(-1250, 2)).is_none() && carried::<_, Decimal>(day).is_none());
 
     let why = misfit::<_, (u8, Option<Decimal>)>((0u8, Some(text("1,200.00"))));
     assert!(why.starts_with("1 contains \"1,200.00\", which is no Decimal: write a decimal like"), "{why}");
@@ -267,4 +267,56 @@ fn lists_and_maps_become_sets_and_maps_only_without_duplicates() {
     assert_eq!(format!("{map:?}"), "{7: 2, 8: 3, 9: 4}");
     assert_eq!(format!("{:?}", carried::<_, Ring<(u16, u64), 3>>(map).unwrap()), "[(7, 2), (8, 3), (9, 4)]");
     assert_eq!(misfit::<_, Map<u8, u64, 3>>(pairs([0, 7, 8, 7])), " contains 7 twice");
+}
+
+/// Converts a value although the layouts alone do not allow that.
+fn fitted<Old: Plain, New: Plain>(old: Old) -> Option<New> {
+    New::from_bytes(&carry(&Old::describe(), &New::describe(), &old.to_bytes())?)
+}
+
+#[test]
+fn a_number_converts_to_any_type_that_has_the_same_number() {
+    assert_eq!((fitted(-128i64), fitted(255i64), fitted(1i64 << 53)), (Some(-128i8), Some(255u8), Some(2f64.powi(53))));
+    assert_eq!(
+        (fitted(-3.0f64), fitted(0.5f64), fitted(Decimal::new(-500, 2))),
+        (Some(-3i8), Some(0.5f32), Some(-5i16))
+    );
+    assert_eq!(fitted::<_, Decimal>(u64::MAX).unwrap().to_string(), u64::MAX.to_string());
+    assert_eq!(fitted(Decimal::new(7, -3)), Some(7_000u16));
+
+    assert_eq!((fitted::<_, u8>(256i64), fitted::<_, u64>(-1i8), fitted::<_, i64>(u64::MAX)), (None, None, None));
+    assert_eq!(
+        (fitted::<_, f64>((1i64 << 53) + 1), fitted::<_, f64>(i64::MAX), fitted::<_, f32>(0.1f64)),
+        (None, None, None)
+    );
+    for float in [0.5, f64::NAN, f64::INFINITY, 1e300, 2f64.powi(63)] {
+        assert_eq!(fitted::<_, i64>(float), None, "{float}");
+    }
+    for decimal in [Decimal::new(501, 2), Decimal::new(1, 99), Decimal::new(1, -99)] {
+        assert_eq!(fitted::<_, i64>(decimal), None, "{decimal}");
+    }
+    assert_eq!((fitted::<_, Decimal>(0.5f64), fitted::<_, u8>(true)), (None, None));
+}
+
+#[test]
+fn options_texts_and_collections_convert_while_the_value_fits() {
+    assert_eq!((fitted(7u8), fitted(Some(7u8)), fitted::<_, u8>(None::<u8>)), (Some(Some(7i64)), Some(7i64), None));
+    let text = |text: &str| text.parse::<Text<8>>().unwrap();
+    assert_eq!((fitted(text("aä")), fitted::<_, Text<2>>(text("aä"))), (Text::<3>::new("aä").ok(), None));
+    let ring = |items: u8| (0..items).collect::<Ring<u8, 3>>();
+    assert_eq!((fitted(ring(2)), fitted::<_, Ring<u8, 2>>(ring(3))), (Some((0..2).collect::<Ring<u8, 2>>()), None));
+}
+
+#[test]
+fn a_reader_gets_a_default_for_a_missing_field_unless_that_may_be_a_rename() {
+    let record = |names: &[&str], has_default: bool| {
+        let mut ty = structure(names.iter().map(|name| (name.to_string(), Type::U8)).collect());
+        let Type::Struct(of) = &mut ty else { unreachable!() };
+        of.fields.iter_mut().for_each(|field| field.default = has_default.then(|| vec![9]));
+        ty
+    };
+    let read =
+        |names: &[&str], has_default| carry_either_way(&record(&["cents"], false), &record(names, has_default), &[5]);
+    assert_eq!((read(&["fee", "cents"], true), read(&[], false)), (Some(vec![9, 5]), Some(Vec::new())));
+    assert_eq!((read(&["fee", "cents"], false), read(&["amount"], true)), (None, None));
 }

@@ -6,9 +6,9 @@
 //! | `f32`, `f64` | a number, or `"NaN"`, `"inf"`, `"-inf"` |
 //! | `bool` | `true`, `false` |
 //! | array | an array of exactly its length |
-//! | struct | an object with exactly its fields |
+//! | struct | an object with its fields. One that has a default or is an `Option` may be left out |
 //! | tuple | an array of its items |
-//! | enum | `{"Variant": {fields}}`; `"Variant"` where it has no fields |
+//! | enum | `{"Variant": {fields}}`; `"Variant"` where it needs no fields |
 //! | `Option` | the value, or `null`; `{"Some": value}` where the value itself may be `null` |
 //! | `Result` | `{"Ok": value}` or `{"Err": value}` |
 //! | `Text`, `Uuid` | text |
@@ -406,13 +406,17 @@ impl<'a> Encoder<'a> {
             };
             return Err(self.error(what, format!("the unknown field `{}`", excerpt(name))).hint(hint));
         }
-        if let Some(name) = missing().next() {
-            let also = missing().skip(1).map(|name| format!(", nor `{name}`")).collect::<String>();
+        let mut needed = fields.iter().filter(|field| !object.contains_key(&field.name) && !field.may_be_omitted());
+        if let Some(Field { name, .. }) = needed.next() {
+            let also = needed.map(|field| &field.name).map(|name| format!(", nor `{name}`")).collect::<String>();
             return Err(self.error(what, format!("no field `{name}`{also}")));
         }
         for field in fields {
             let to = &mut to[field.offset as usize..];
-            self.at(Step::Name(&field.name), |this| this.value(&field.ty, &object[&field.name], to))?;
+            match object.get(&field.name) {
+                Some(value) => self.at(Step::Name(&field.name), |this| this.value(&field.ty, value, to))?,
+                None => field.write_initial(to),
+            }
         }
         Ok(())
     }
@@ -482,7 +486,7 @@ impl<'a> Encoder<'a> {
         };
         put(tag as u32, to);
         let variant = &e.variants[tag];
-        if fields.is_none() && !variant.fields.is_empty() {
+        if fields.is_none() && (variant.held().is_some() || !variant.fields.iter().all(Field::may_be_omitted)) {
             let hint = format!("write {}", variant_example(variant));
             return Err(self.error(&format!("`{name}` with its fields"), format!("\"{name}\" alone")).hint(hint));
         }

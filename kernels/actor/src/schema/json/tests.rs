@@ -5,7 +5,7 @@ use crate::schema::Struct;
 use crate::trial::Random;
 
 fn field(name: &str, offset: u32, ty: Type) -> Field {
-    Field { name: name.into(), offset, ty }
+    Field::new(name, offset, ty)
 }
 
 fn message() -> Type {

@@ -17,7 +17,7 @@ pub struct Change {
     /// The type of the field, or `None` for a variant.
     pub ty: Option<String>,
     pub effect: Effect,
-    /// For a loss, the path of the field that could be dropped to accept it.
+    /// For a loss or a limit, the path of the field that could be dropped to accept it.
     pub drop: Option<String>,
 }
 
@@ -25,9 +25,9 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Effect {
     Added,
-    /// It is added, and zero would be the wrong value for it.
+    /// It is added without a default, and zero would be an invented value.
     Required,
-    /// Values are converted between these types.
+    /// Every value is converted between these types.
     Resized {
         from: String,
         to: String,
@@ -43,6 +43,13 @@ pub enum Effect {
         from: String,
         to: String,
     },
+    /// Only some values fit the other type. Replies are converted backwards, so for them this is a wider type.
+    Limited {
+        from: String,
+        to: String,
+    },
+    /// The user has agreed to lose the values that do not fit.
+    Trimmed,
 }
 
 impl Change {
@@ -51,10 +58,20 @@ impl Change {
     }
 
     /// Returns whether values that contain the field or variant cannot be converted. Replies are converted backwards, so they need
-    /// no variant that is removed.
+    /// no variant that is removed, and no value for a field that is added.
     pub fn is_loss(&self) -> bool {
-        matches!(self.effect, Effect::Removed | Effect::Replaced { .. } | Effect::Required)
-            && (self.part != Part::Reply || self.ty.is_some())
+        match self.effect {
+            Effect::Removed | Effect::Replaced { .. } => self.part != Part::Reply || self.ty.is_some(),
+            Effect::Required => self.part != Part::Reply,
+            _ => false,
+        }
+    }
+
+    /// Returns whether the conversion of the field depends on its value. A reply may hold a variant that its client does not know.
+    pub fn is_limit(&self) -> bool {
+        let is_inner_variant = self.ty.is_none() && self.path.contains('.');
+        matches!(self.effect, Effect::Limited { .. })
+            || self.part == Part::Reply && self.effect == Effect::Added && is_inner_variant
     }
 
     /// Returns the message, the reply or the field of the state that contains the change.
@@ -78,11 +95,13 @@ impl fmt::Display for Change {
         let ty = ty.as_ref().map_or(String::new(), |ty| format!(" ({ty})"));
         match effect {
             Effect::Added => write!(f, "adds {what}{ty}"),
-            Effect::Required => write!(f, "adds {what}{ty}, which would be zero instead of its default"),
+            Effect::Required if *part == Part::Reply => write!(f, "adds {what}{ty}"),
+            Effect::Required => write!(f, "adds {what}{ty} without a default"),
+            Effect::Trimmed => write!(f, "drops the values of {what} that do not fit"),
             Effect::Dropped => write!(f, "drops {what}{ty}"),
             Effect::Removed => write!(f, "removes {what}{ty}"),
             Effect::Renamed { to } => write!(f, "renames {what} to `{to}`"),
-            Effect::Resized { from, to } | Effect::Replaced { from, to } => {
+            Effect::Resized { from, to } | Effect::Replaced { from, to } | Effect::Limited { from, to } => {
                 write!(f, "changes {what} from {from} to {to}")
             }
         }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
-use super::{Change, Edits, Effect, InvalidEdit, Part};
-use crate::carry::{DROPPED, GONE, collections, lost};
-use crate::schema::{Field, Schema, Shape, Type, Variant};
+use super::{Change, Edits, Effect, InvalidEdit, NEEDS_DEFAULTS, Part};
+use crate::carry::{DROPPED, Fit, GONE, TRIMMED, collections, leaf_fit, may_refuse_entries, none_is_default, unmarked};
+use crate::schema::{Field, Schema, Shape, Type, Variant, translated};
 use crate::suggest;
 
 /// Identifies a field or variant by the type that declares it, so that an edit applies wherever that type is used.
@@ -16,6 +16,8 @@ type Declaration = String;
 pub(super) struct Rules<'a> {
     /// The paths of the next layout's fields that must not start at zero.
     required: BTreeSet<&'a str>,
+    /// Whether the replaced layout is that of an early [translation](translated).
+    is_upgrade: bool,
     drops: BTreeSet<Declaration>,
     renames: BTreeMap<Declaration, String>,
     used_drops: BTreeSet<Declaration>,
@@ -72,8 +74,8 @@ fn parts_mut(schema: &mut Schema) -> [&mut Type; 3] {
 }
 
 impl<'a> Rules<'a> {
-    pub(super) fn new(required: BTreeSet<&'a str>) -> Rules<'a> {
-        Rules { required, ..Rules::default() }
+    pub(super) fn new(required: BTreeSet<&'a str>, is_upgrade: bool) -> Rules<'a> {
+        Rules { required, is_upgrade, ..Rules::default() }
     }
 
     /// Prepares the return from the layout `running` to the layout `original`, which has this view.
@@ -119,14 +121,14 @@ impl<'a> Rules<'a> {
             self.renames.extend(declarations.iter().map(|declaration| (declaration.clone(), name.clone())));
         }
 
-        let mut view = from.clone();
+        let mut view = Schema { name: NEEDS_DEFAULTS.into(), ..from.clone() };
         let mut changes = Vec::new();
         for (view, (part, to)) in parts_mut(&mut view).into_iter().zip(parts(to)) {
             self.map_type(view, to, &Place::root(part), &mut changes);
         }
 
         if let Some(path) = edits.drops.iter().find(|path| by_path[*path].is_disjoint(&self.used_drops)) {
-            let why = "it is no field that the deploy removes, or gives a type that cannot hold its values. Leave the option out";
+            let why = "it is no field that the deploy removes, or gives a type that cannot hold its stored values. Leave the option out";
             return Err(InvalidEdit::drop(of, path, why.into()));
         }
         if let Some((path, name)) = edits.renames.iter().find(|(path, _)| by_path[path].is_disjoint(&self.used_renames))
@@ -139,41 +141,33 @@ impl<'a> Rules<'a> {
 
     /// Turns a type into its view. Returns false if it has nothing in common with `to`.
     fn map_type(&mut self, view: &mut Type, to: &Type, place: &Place, changes: &mut Vec<Change>) -> bool {
-        let fits = |was: usize, is: usize| was <= is || place.part == Part::Reply;
-        let (fits, is_resized) = match (view.shape(), to.shape()) {
-            // The positions of an array's items may be significant, as in a ring buffer.
-            (Shape::Array(_, was), Shape::Array(_, is)) => {
-                (was == is || place.part != Part::State && fits(was, is), was != is)
-            }
-            (kind, next_kind) if let Some((was, is)) = collections(view, to) => {
-                let is_same = was.capacity == is.capacity && discriminant(&kind) == discriminant(&next_kind);
-                (fits(was.capacity, is.capacity), !is_same)
-            }
-            (Shape::Option(_), Shape::Option(_))
-            | (Shape::Enum(_), Shape::Enum(_))
-            | (Shape::Tuple(_) | Shape::Struct(_), Shape::Tuple(_) | Shape::Struct(_)) => (true, false),
-            _ if is_leaf(view) && is_leaf(to) => {
-                let holds = |from, to| lost(from, to, false).is_none();
-                (holds(view, to) || place.part == Part::Reply && holds(to, view), view != to)
-            }
-            _ => (false, false),
-        };
-        if !fits {
-            return false;
+        let (from_name, to_name) = (view.name(), to.name());
+        if place.part == Part::State && converts_only_if_empty(view, to) {
+            changes.push(place.change(Some(view), Effect::Limited { from: from_name, to: to_name }));
+            return true;
         }
-        if is_resized {
-            changes.push(place.change(Some(view), Effect::Resized { from: view.name(), to: to.name() }));
+        if let Some(fit) = fit(view, to, place.part) {
+            let effect = match fit {
+                Fit::Never => return false,
+                Fit::Depends => Effect::Limited { from: from_name, to: to_name },
+                Fit::Always => Effect::Resized { from: from_name, to: to_name },
+            };
+            changes.push(place.change(Some(view), effect));
         }
         let within = place.within(view);
-        match (view, to.shape()) {
-            (Type::Struct(view), Shape::Tuple(_) | Shape::Struct(_)) => {
+        match (view.is_option(), view, to.shape()) {
+            (true, view, _) => self.map_type(held_mut(view), to.without_option(), place, changes),
+            (false, view, Shape::Option(some)) => self.map_type(view, &some.ty, place, changes),
+            (false, Type::Struct(view), Shape::Tuple(_) | Shape::Struct(_)) => {
                 self.map_fields(&mut view.fields, to.fields(), &within, changes)
             }
-            (Type::Enum(view), Shape::Enum(to)) => {
+            (false, Type::Enum(view), Shape::Enum(to)) => {
                 self.map_variants(&mut view.variants, &to.variants, &within, changes);
                 true
             }
-            (view, _) => paired_items(view, to).into_iter().all(|(view, to)| self.map_type(view, to, place, changes)),
+            (false, view, _) => {
+                paired_items(view, to).into_iter().all(|(view, to)| self.map_type(view, to, place, changes))
+            }
         }
     }
 
@@ -181,46 +175,76 @@ impl<'a> Rules<'a> {
     fn map_fields(&mut self, view: &mut [Field], to: &[Field], within: &Place, changes: &mut Vec<Change>) -> bool {
         let targets = self.targets(view.iter().map(|it| &it.name), to.iter().map(|it| &it.name), within);
         for (field, target) in view.iter_mut().zip(&targets) {
-            let target = target.map(|index| &to[index]);
-            let place = within.renamed_member(&field.name, target.map_or(&field.name, |target| &target.name));
-            let mut inner = Vec::new();
-            let kept = target.filter(|target| self.map_type(&mut field.ty, &target.ty, &place, &mut inner));
-            let change = |effect| place.change(Some(&field.ty), effect);
-            let loses = kept.is_none() || inner.iter().any(Change::is_loss);
-            if loses && self.drops.contains(&place.declaration) {
-                changes.push(change(Effect::Dropped));
-                changes.extend(target.map(|to| within.member(&to.name).change(Some(&to.ty), Effect::Added)));
-                self.used_drops.insert(place.declaration);
-                field.name = DROPPED.into();
-                continue;
-            }
-            match (kept, target) {
-                (Some(kept), _) if kept.name == field.name => {}
-                (Some(kept), _) => inner.insert(0, change(Effect::Renamed { to: kept.name.clone() })),
-                (None, Some(_)) if inner.iter().any(|change| change.effect == Effect::Required) => {}
-                (None, Some(to)) => inner = vec![change(Effect::Replaced { from: field.ty.name(), to: to.ty.name() })],
-                (None, None) => inner = vec![change(Effect::Removed)],
-            }
-            for loss in inner.iter_mut().filter(|change| change.is_loss()) {
-                loss.drop.get_or_insert_with(|| place.path.clone());
-            }
-            changes.extend(inner);
-            field.name = kept.map_or(GONE, |kept| &kept.name).into();
+            field.name = self.map_field(field, target.map(|index| &to[index]), within, changes);
         }
         let mut is_complete = true;
         for (_, added) in to.iter().enumerate().filter(|(index, _)| !targets.contains(&Some(*index))) {
             let place = within.member(&added.name);
-            // The view of a whole state has no name that could be marked.
-            let may_be_required = within.part != Part::Reply && !within.path.is_empty();
-            let is_required = may_be_required && self.required.contains(place.next_path.as_str());
-            changes.push(place.change(Some(&added.ty), if is_required { Effect::Required } else { Effect::Added }));
-            is_complete &= !is_required;
+            let is_required = match within.part {
+                // The view of a whole state has no name that could be marked.
+                Part::State => !within.path.is_empty() && self.required.contains(place.next_path.as_str()),
+                Part::Message | Part::Reply => !added.may_be_omitted(),
+            };
+            let change = place.change(Some(&added.ty), if is_required { Effect::Required } else { Effect::Added });
+            is_complete &= !change.is_loss();
+            changes.push(change);
         }
         is_complete
     }
 
+    /// Turns a field's type into its view, and returns the field's name in the view.
+    fn map_field(
+        &mut self,
+        field: &mut Field,
+        target: Option<&Field>,
+        within: &Place,
+        changes: &mut Vec<Change>,
+    ) -> String {
+        let place = within.renamed_member(&field.name, target.map_or(&field.name, |target| &target.name));
+        if let Some(target) = target.filter(|_| self.is_upgrade && within.part == Part::State && within.path.is_empty())
+        {
+            translated::mark_default(&mut field.ty, target);
+        }
+        let mut inner = Vec::new();
+        let kept = target.filter(|target| self.map_type(&mut field.ty, &target.ty, &place, &mut inner));
+        let change = |effect| place.change(Some(&field.ty), effect);
+        let may_drop = self.drops.contains(&place.declaration);
+        let loses_fields = kept.is_none() || inner.iter().any(|change| change.is_loss() && change.ty.is_some());
+        if may_drop && loses_fields {
+            changes.push(change(Effect::Dropped));
+            changes.extend(target.map(|to| within.member(&to.name).change(Some(&to.ty), Effect::Added)));
+            self.used_drops.insert(place.declaration);
+            return DROPPED.into();
+        }
+        match (kept, target) {
+            (Some(kept), _) if kept.name == field.name => {}
+            (Some(kept), _) => inner.insert(0, change(Effect::Renamed { to: kept.name.clone() })),
+            (None, Some(_)) if inner.iter().any(|change| change.effect == Effect::Required && change.is_loss()) => {}
+            (None, Some(to)) => inner = vec![change(Effect::Replaced { from: field.ty.name(), to: to.ty.name() })],
+            (None, None) => inner = vec![change(Effect::Removed)],
+        }
+        let mut name = kept.map_or(GONE, |kept| &kept.name).to_owned();
+        let is_doubtful = |change: &Change| change.is_loss() || change.is_limit();
+        // A message with a value that does not fit is kept whole, as a dead letter.
+        if may_drop && within.part == Part::State && inner.iter().any(is_doubtful) {
+            inner.push(change(Effect::Trimmed));
+            name.insert(0, TRIMMED);
+            self.used_drops.insert(place.declaration.clone());
+        }
+        for doubtful in inner.iter_mut().filter(|change| is_doubtful(change)) {
+            doubtful.drop.get_or_insert_with(|| place.path.clone());
+        }
+        changes.extend(inner);
+        name
+    }
+
     fn map_variants(&mut self, view: &mut [Variant], to: &[Variant], within: &Place, changes: &mut Vec<Change>) {
-        let targets = self.targets(view.iter().map(|it| &it.name), to.iter().map(|it| &it.name), within);
+        let mut targets = self.targets(view.iter().map(|it| &it.name), to.iter().map(|it| &it.name), within);
+        if self.is_upgrade && !(within.part == Part::Message && within.path.is_empty()) {
+            for (variant, target) in view.iter().zip(&mut targets) {
+                *target = target.or_else(|| translated::successor(variant, to));
+            }
+        }
         for (variant, target) in view.iter_mut().zip(&targets) {
             let Some(target) = target.map(|index| &to[index]) else {
                 changes.push(within.member(&variant.name).change(None, Effect::Removed));
@@ -263,8 +287,44 @@ impl<'a> Rules<'a> {
     }
 }
 
-fn is_leaf(ty: &Type) -> bool {
-    matches!(ty.shape(), Shape::Scalar(_) | Shape::ActorId | Shape::Text(_) | Shape::Time(_) | Shape::Decimal)
+/// Compares two types without their parts, in the direction in which values of this part are converted. Returns `None` if they are
+/// of the same kind and size.
+fn fit(view: &Type, to: &Type, part: Part) -> Option<Fit> {
+    let (from, to) = if part == Part::Reply { (to, view) } else { (view, to) };
+    let always_if = |holds_all: bool| Some(if holds_all { Fit::Always } else { Fit::Depends });
+    match (from.shape(), to.shape()) {
+        (Shape::Option(_), Shape::Option(_))
+        | (Shape::Enum(_), Shape::Enum(_))
+        | (Shape::Tuple(_) | Shape::Struct(_), Shape::Tuple(_) | Shape::Struct(_)) => None,
+        (Shape::Option(_), _) => always_if(none_is_default(from)),
+        (_, Shape::Option(_)) => Some(Fit::Always),
+        (Shape::Array(_, was), Shape::Array(_, is)) => match part {
+            _ if was == is => None,
+            Part::Message if was < is => Some(Fit::Always),
+            Part::Reply => always_if(was < is),
+            // The positions of an array's items may be significant, as in a ring buffer.
+            _ => Some(Fit::Never),
+        },
+        (kind, next_kind) if let Some((was, is)) = collections(from, to) => {
+            let is_same = was.capacity == is.capacity && discriminant(&kind) == discriminant(&next_kind);
+            let refuses_entries = part != Part::Reply && may_refuse_entries(&was, &is);
+            always_if(was.capacity <= is.capacity && !refuses_entries).filter(|_| !is_same || refuses_entries)
+        }
+        _ => (from != to).then(|| leaf_fit(from, to)),
+    }
+}
+
+/// Returns whether both are options, or collections of the same kind, whose items have nothing in common.
+fn converts_only_if_empty(view: &Type, to: &Type) -> bool {
+    let is_array = |ty: &Type| matches!(ty, Type::Array(..));
+    let is_unrelated = |(was, is): (&Type, &Type)| !is_array(was) && fit(was, is, Part::State) == Some(Fit::Never);
+    let is_same_kind = discriminant(&view.shape()) == discriminant(&to.shape());
+    is_same_kind && !is_array(view) && items(view).into_iter().zip(items(to)).any(is_unrelated)
+}
+
+/// Returns the type that an `Option` holds.
+fn held_mut(option: &mut Type) -> &mut Type {
+    items_mut(option).pop().expect("an option holds a value")
 }
 
 /// Returns the types that an array, a collection or an option contains.
@@ -303,6 +363,47 @@ fn items_mut(ty: &mut Type) -> Vec<&mut Type> {
     }
 }
 
+/// Returns the view of the state or the messages of an early [translation](translated) that a later one declares as a former version.
+pub(in crate::schema) fn upgraded(from: &Type, to: &Type, part: Part) -> Type {
+    let mut view = from.clone();
+    Rules::new(BTreeSet::new(), true).map_type(&mut view, to, &Place::root(part), &mut Vec::new());
+    restore_names(&mut view, from);
+    view
+}
+
+/// Returns the first field that the messages `to` have gained without a default.
+pub(in crate::schema) fn first_required(from: &Type, to: &Type) -> Option<Change> {
+    let mut changes = Vec::new();
+    Rules::default().map_type(&mut from.clone(), to, &Place::root(Part::Message), &mut changes);
+    changes.into_iter().find(|change| change.effect == Effect::Required)
+}
+
+/// Gives the parts that are gone their names back, so that an error can name them.
+fn restore_names(view: &mut Type, original: &Type) {
+    let restore = |name: &mut String, original: &String| {
+        if name == GONE {
+            name.clone_from(original);
+        }
+    };
+    let restore_fields = |view: &mut [Field], originals: &[Field]| {
+        for (field, original) in view.iter_mut().zip(originals) {
+            restore(&mut field.name, &original.name);
+            restore_names(&mut field.ty, &original.ty);
+        }
+    };
+    match (view, original) {
+        (Type::Array(view, _), Type::Array(original, _)) => restore_names(view, original),
+        (Type::Struct(view), _) => restore_fields(&mut view.fields, original.fields()),
+        (Type::Enum(view), Type::Enum(original)) => {
+            for (variant, original) in view.variants.iter_mut().zip(&original.variants) {
+                restore(&mut variant.name, &original.name);
+                restore_fields(&mut variant.fields, &original.fields);
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Gets a field or variant, its name, and its name in the twin.
 type Visitor<'a> = dyn FnMut(&Place, &str, &str) + 'a;
 
@@ -316,8 +417,8 @@ fn visit_all(schema: &Schema, twin: &Schema, each: &mut Visitor<'_>) {
 fn visit(ty: &Type, twin: &Type, place: &Place, each: &mut Visitor<'_>) {
     let visit_fields = |fields: &[Field], twins: &[Field], within: &Place, each: &mut Visitor<'_>| {
         for (field, twin) in fields.iter().zip(twins) {
-            let place = within.member(&field.name);
-            each(&place, &field.name, &twin.name);
+            let place = within.member(unmarked(&field.name));
+            each(&place, unmarked(&field.name), &twin.name);
             visit(&field.ty, &twin.ty, &place, each);
         }
     };
@@ -347,6 +448,11 @@ pub(super) fn follow(view: &mut Schema, replaced: &Schema, its_view: &Schema) {
 }
 
 fn follow_type(view: &mut Type, replaced: &Type, its_view: &Type) {
+    match (view.is_option(), replaced.is_option()) {
+        (true, false) => return follow_type(held_mut(view), replaced, its_view),
+        (false, true) => return follow_type(view, replaced.without_option(), its_view.without_option()),
+        _ => {}
+    }
     if collections(view, replaced).is_some() {
         let originals: Vec<&Type> = paired_items(view, replaced).into_iter().map(|(_, item)| item).collect();
         for ((view, its_view), replaced) in paired_items(view, its_view).into_iter().zip(originals) {
@@ -374,8 +480,11 @@ fn follow_type(view: &mut Type, replaced: &Type, its_view: &Type) {
 
 fn follow_fields(view: &mut [Field], replaced: &[Field], its_view: &[Field]) {
     for field in view {
-        if let Some((replaced, its_view)) = replaced.iter().zip(its_view).find(|(it, _)| it.name == field.name) {
-            field.name.clone_from(&its_view.name);
+        let mut pairs = replaced.iter().zip(its_view);
+        if let Some((replaced, its_view)) = pairs.find(|(it, _)| it.name == unmarked(&field.name)) {
+            let stays_trimmed = field.name.starts_with(TRIMMED) && ![GONE, DROPPED].contains(&its_view.name.as_str());
+            field.name =
+                if stays_trimmed { format!("{TRIMMED}{}", unmarked(&its_view.name)) } else { its_view.name.clone() };
             follow_type(&mut field.ty, &replaced.ty, &its_view.ty);
         }
     }

@@ -14,16 +14,21 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Schema;
 use super::former::{Part, Version, without_key};
+use super::{Schema, translated};
 use crate::registry::ActorType;
 pub use change::{Change, Edits, Effect, InvalidEdit};
 use mapping::Rules;
+pub(super) use mapping::{first_required, upgraded};
 
 /// How many former layouts of a type are kept.
 const FORMERS_MAX: usize = 64;
 /// The largest version that a reply's header can name.
 pub const MARKED_VERSION_MAX: u32 = 126;
+
+/// The name of a view whose stored replies get no zero for a later field. The views that release 0.3.0 has made lack it: its programs
+/// have no defaults, and its replies must stay readable.
+pub(super) const NEEDS_DEFAULTS: &str = "!";
 
 /// The history of each type, by its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +58,7 @@ impl Lineage {
     }
 
     /// Returns the lineage after a deploy of a text with these types, and the changes of each type whose layout it changes.
+    /// `running` is the text that it replaces.
     ///
     /// A change may lose data. The views then say so, and nodes refuse to load such states.
     ///
@@ -61,6 +67,7 @@ impl Lineage {
     pub fn next(
         &self,
         types: &[ActorType],
+        running: &str,
         text: &str,
         edits: &Edits,
     ) -> Result<(Lineage, BTreeMap<String, Vec<Change>>), InvalidEdit> {
@@ -83,7 +90,7 @@ impl Lineage {
             let mut history = before.clone();
             if before.present.layout_hash() != declared.present.layout_hash() {
                 let edits = Edits { is_rollback, ..edits.remove(name).unwrap_or_default() };
-                let rules = Rules::new(change::required(text, name));
+                let rules = Rules::new(change::required(text, name), translated::is_upgrade(running, text));
                 changes.insert(name.clone(), history.advance(&declared.present, declared.version, rules, &edits)?);
             }
             history.add_declared(declared);
@@ -111,14 +118,32 @@ impl Lineage {
     }
 }
 
+/// Returns the conversion from an early [translation](translated) of a class to a later one, for a cluster that has never run the
+/// early one. Returns `None` unless both states have the same fields.
+pub fn retranslated(then: &Schema, now: &Schema) -> Option<Version> {
+    let rules = Rules::new(Default::default(), true);
+    let (view, changes) = rules.map(&without_key(then), &without_key(now), &Edits::default()).ok()?;
+    let keeps_fields = |change: &Change| {
+        let is_relabelled = matches!(change.effect, Effect::Renamed { .. });
+        change.part != Part::State
+            || is_relabelled
+            || matches!(change.effect, Effect::Resized { .. } | Effect::Limited { .. })
+    };
+    let is_same_class = then.key_type() == now.key_type() && changes.iter().all(keeps_fields);
+    is_same_class.then(|| Version::direct(0, then.clone(), view, now))
+}
+
 impl History {
     fn declared(of: &ActorType) -> History {
         let formers = of.formers.iter().rev().map(|former| (former.version, &former.schema));
         let mut versions = formers.chain([(of.version, &of.schema)]);
         let (version, oldest) = versions.next().expect("there is a present version");
         let mut history = History { version, present: oldest.clone(), formers: Vec::new() };
+        let is_translated = of.formers.iter().any(Version::is_translated);
         for (version, schema) in versions {
-            history.advance(schema, version, Rules::default(), &Edits::default()).expect("there are no edits");
+            history
+                .advance(schema, version, Rules::new(Default::default(), is_translated), &Edits::default())
+                .expect("there are no edits");
         }
         history
     }

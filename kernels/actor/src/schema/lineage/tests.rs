@@ -54,8 +54,14 @@ pub mod grown {
     }
     pub enum Message {
         Audit,
-        Add { item: Item },
-        Withdraw { euros: i32, fee: u8 },
+        Add {
+            item: Item,
+        },
+        Withdraw {
+            euros: i32,
+            #[default(2)]
+            fee: u8,
+        },
         Read,
     }
     pub enum Reply {
@@ -109,25 +115,27 @@ fn edits(text: &str) -> Edits {
 struct Deployed {
     lineage: Lineage,
     now: ActorType,
+    running: &'static str,
     /// The text of the next deploy.
     text: &'static str,
 }
 
 impl Deployed {
     fn new(now: ActorType) -> Deployed {
-        Deployed { lineage: Lineage::declared(std::slice::from_ref(&now)), now, text: "" }
+        Deployed { lineage: Lineage::declared(std::slice::from_ref(&now)), now, running: "", text: "" }
     }
 
     fn deploy(&mut self, mut next: ActorType, text: &str) -> Result<Vec<Change>, InvalidEdit> {
-        let (lineage, changes) = self.lineage.next(std::slice::from_ref(&next), self.text, &edits(text))?;
+        let (lineage, changes) =
+            self.lineage.next(std::slice::from_ref(&next), self.running, self.text, &edits(text))?;
         (next.version, next.formers) = lineage.versions(&next.schema).unwrap();
-        *self = Deployed { lineage, now: next, text: "" };
+        *self = Deployed { lineage, now: next, running: self.text, text: "" };
         Ok(changes.into_values().flatten().collect())
     }
 
     fn state(&self, then: &Schema, value: Value) -> Option<Value> {
         let former = self.now.former(then.layout_hash()).filter(|former| former.converts_states())?;
-        Some(decode(&self.now.schema.state, &former.state(&encode(&then.state, &value)).unwrap()))
+        Some(decode(&self.now.schema.state, &former.state(&encode(&then.state, &value)).ok()?))
     }
 
     fn message(&self, then: &Schema, value: Value) -> Option<Value> {
@@ -179,7 +187,7 @@ fn additions_and_wider_fields_need_no_edits() {
     let state = json!({"deposits": 0, "balance": -5, "items": [{"qty": 2, "note": "gift"}], "status": "Held"});
     assert_eq!(cluster.state(then, cart()), Some(state));
     let withdrawal = cluster.message(then, json!({"Withdraw": {"euros": 3}}));
-    assert_eq!(withdrawal, Some(json!({"Withdraw": {"euros": 3, "fee": 0}})));
+    assert_eq!(withdrawal, Some(json!({"Withdraw": {"euros": 3, "fee": 2}})));
     assert!(!cluster.now.formers[0].changes_messages());
 }
 
@@ -190,6 +198,8 @@ fn an_old_client_gets_the_replies_that_fit_its_layout() {
     let then = &first::Actor::schema();
     let is = |balance: i64, name| cluster.reply(then, json!({"Is": {"deposits": 9, "balance": balance, "name": name}}));
     assert_eq!(is(-7, "ab"), Some(json!({"Is": {"balance": -7, "name": "ab"}})));
+    let stored = encode(&then.reply, &json!({"Is": {"balance": 1, "name": ""}}));
+    assert!(cluster.now.formers[0].reply_for_later(&stored, &cluster.now.schema.reply).is_err(), "it has no deposits");
     assert_eq!((is(1 << 31, "ab"), is(0, "abc"), cluster.reply(then, json!("Audited"))), (None, None, None));
 
     cluster.deploy(of::<first::Actor>(), "").unwrap();
@@ -235,14 +245,22 @@ fn edits_apply_wherever_a_type_is_used_and_a_rollback_undoes_the_renames() {
 #[test]
 fn a_required_field_is_never_filled_with_zero() {
     let mut cluster = Deployed::new(of::<reworked::Actor>());
-    cluster.text = "//@ required shop.cart.items.note\n//@ required shop.cart.Withdraw.fee\n";
+    cluster.text = "//@ required shop.cart.items.note\n";
     let changes = cluster.deploy(of::<grown::Actor>(), "cents items.count=qty Refund=Withdraw").unwrap();
     let required = changes.iter().filter(|change| change.effect == Effect::Required);
     let required: Vec<_> = required.map(|change| (change.path.as_str(), change.drop.as_deref())).collect();
-    assert_eq!(required, [("items.note", Some("items")), ("Refund.fee", None)]);
+    assert_eq!(
+        required,
+        [
+            ("items.note", Some("items")),
+            ("Add.item.note", Some("Add.item")),
+            ("Is.deposits", None),
+            ("Is.balance", None)
+        ]
+    );
     let then = &reworked::Actor::schema();
     assert!(!cluster.now.formers[0].converts_states());
-    assert_eq!(cluster.message(then, json!({"Refund": {"euros": 3}})), None);
+    assert_eq!(cluster.message(then, json!({"Add": {"item": {"count": 3}}})), None, "a message needs no mark");
     assert_eq!(cluster.message(then, json!("Read")), Some(json!("Read")));
 }
 
@@ -262,7 +280,7 @@ fn an_edit_that_has_no_effect_is_refused() {
     let mut cluster = Deployed::new(of::<first::Actor>());
     assert!(cluster.deploy(of::<first::Actor>(), "balance").unwrap_err().to_string().contains("converts no fields"));
     let other = Edits { drops: vec!["shop.card.balance".into()], ..Edits::default() };
-    assert!(cluster.lineage.next(&[], "", &other).unwrap_err().to_string().contains("did you mean `shop.cart`?"));
+    assert!(cluster.lineage.next(&[], "", "", &other).unwrap_err().to_string().contains("did you mean `shop.cart`?"));
 }
 
 #[test]
@@ -281,7 +299,7 @@ fn actors_stay_reachable_by_their_keys() {
 /// Returns a type whose state has these fields of one byte. `edition` makes its layout unique.
 fn with_fields(names: &[String], edition: u32) -> ActorType {
     let mut of = of::<first::Actor>();
-    let field = |(offset, name): (u32, &String)| crate::schema::Field { name: name.clone(), offset, ty: Type::U8 };
+    let field = |(offset, name): (u32, &String)| crate::schema::Field::new(name.clone(), offset, Type::U8);
     let Type::Struct(state) = &mut of.schema.state else { panic!("a state is a struct") };
     state.fields = (0..).zip(names).map(field).collect();
     state.size = 8 + edition;
@@ -379,4 +397,161 @@ fn declared_versions_join_the_lineage_and_outlive_their_declarations() {
     let mut cluster = Deployed::new(of::<declaring::Actor>());
     cluster.deploy(of::<declaring::Actor>(), "").unwrap();
     assert_eq!(cluster.message(&oldest, json!({"Pay": {"cents": 1}})), None, "version 2 had no such message");
+}
+
+/// Every field holds fewer values than in `grown`, and an item has a price.
+#[crate::actor(name = "shop.cart")]
+pub mod narrowed {
+    pub struct Item {
+        pub qty: u8,
+        pub note: Option<Text<2>>,
+        #[default("1.50")]
+        pub price: Decimal,
+    }
+    pub enum Status {
+        New,
+        Open,
+    }
+    pub struct State {
+        #[default(1.5)]
+        pub deposits: f64,
+        #[default(-1)]
+        pub balance: i8,
+        pub items: Ring<Item, 2>,
+        #[default(Status::Open)]
+        pub status: Status,
+        #[default(500)]
+        pub limit: u16,
+    }
+    pub enum Message {
+        Add { item: Item },
+    }
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+}
+
+fn grown_cart(balance: i64, quantities: &[u64], status: &str) -> Value {
+    let items: Value = quantities.iter().map(|qty| json!({"qty": qty, "note": "a"})).collect();
+    json!({"deposits": 3, "balance": balance, "items": items, "status": status})
+}
+
+fn narrowed_cart(balance: i8, quantities: &[u8], status: &str) -> Option<Value> {
+    let items: Value = quantities.iter().map(|qty| json!({"qty": qty, "note": "a", "price": "1.50"})).collect();
+    Some(json!({"deposits": 3.0, "balance": balance, "items": items, "status": status, "limit": 500}))
+}
+
+#[test]
+fn a_narrower_type_takes_the_states_that_fit_and_no_others() {
+    let mut cluster = Deployed::new(of::<grown::Actor>());
+    cluster.deploy(of::<narrowed::Actor>(), "").unwrap();
+    let state = |cart| cluster.state(&grown::Actor::schema(), cart);
+    assert!(cluster.now.formers[0].may_refuse_states());
+    assert_eq!(state(grown_cart(-128, &[1, 255], "New")), narrowed_cart(-128, &[1, 255], "New"));
+    for misfit in [(128, &[1][..], "New"), (0, &[256], "New"), (0, &[1, 2, 3], "New"), (0, &[1], "Held")] {
+        assert_eq!(state(grown_cart(misfit.0, misfit.1, misfit.2)), None, "{misfit:?}");
+    }
+}
+
+#[test]
+fn a_drop_discards_only_the_values_that_do_not_fit_also_after_later_deploys() {
+    let mut cluster = Deployed::new(of::<grown::Actor>());
+    cluster.deploy(of::<narrowed::Actor>(), "deposits balance items status").unwrap();
+    let then = &grown::Actor::schema();
+    for edition in 0..2 {
+        assert!(!cluster.now.former(then.layout_hash()).unwrap().may_refuse_states());
+        assert_eq!(cluster.state(then, grown_cart(5, &[1], "New")), narrowed_cart(5, &[1], "New"));
+        assert_eq!(cluster.state(then, grown_cart(999, &[1, 2, 3], "Held")), narrowed_cart(-1, &[1, 2], "Open"));
+        assert_eq!(cluster.state(then, grown_cart(5, &[256, 2, 3], "New")), narrowed_cart(5, &[2, 3], "New"));
+        assert_eq!(cluster.message(then, json!({"Add": {"item": {"qty": 256, "note": ""}}})), None);
+        let mut next = of::<narrowed::Actor>();
+        let Type::Enum(reply) = &mut next.schema.reply else { panic!("a reply is an enum") };
+        reply.name = format!("Reply{edition}");
+        cluster.deploy(next, "").unwrap();
+    }
+}
+
+#[crate::actor(name = "shop.cart")]
+pub mod translated_early {
+    pub enum IntOrText8 {
+        Int { value: i64 },
+        Text8 { value: Text<8> },
+    }
+    pub struct State {
+        pub limit: Option<i64>,
+        pub label: IntOrText8,
+    }
+    pub enum Message {
+        Read,
+    }
+    pub enum Reply {
+        Text2 { value: Text<2> },
+        Text8 { value: Text<8> },
+    }
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+}
+
+#[crate::actor(name = "shop.cart")]
+pub mod translated_later {
+    pub enum IntOrText {
+        Int { value: i64 },
+        Text { value: Text<8> },
+    }
+    pub struct State {
+        #[default(500)]
+        pub limit: i64,
+        pub label: IntOrText,
+    }
+    pub enum Message {
+        Read,
+    }
+    pub enum Reply {
+        Text { value: Text<8> },
+    }
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+}
+
+#[test]
+fn only_an_early_translation_has_unset_defaults_and_capacities_in_its_names() {
+    const EARLY: &str = "// Translated from Python\n";
+    const LATER: &str = "// Translated from Python\n//@ translation 2\n";
+    let deployed = |running| {
+        let mut cluster = Deployed { running, text: LATER, ..Deployed::new(of::<translated_early::Actor>()) };
+        cluster.deploy(of::<translated_later::Actor>(), "").unwrap();
+        cluster
+    };
+    let (then, state) = (
+        &translated_early::Actor::schema(),
+        |limit, label: &str| json!({"limit": limit, "label": {label: {"value": "a"}}}),
+    );
+    let cluster = deployed(EARLY);
+    assert_eq!(cluster.state(then, state(None, "Text8")), Some(state(Some(500), "Text")));
+    assert_eq!(cluster.state(then, state(Some(0), "Text8")), Some(state(Some(0), "Text")));
+    assert_eq!(cluster.reply(then, json!({"Text": {"value": "long"}})), Some(json!({"Text8": {"value": "long"}})));
+
+    let cluster = deployed(LATER);
+    assert_eq!(cluster.state(then, json!({"limit": null, "label": {"Int": {"value": 1}}})), None);
+    assert_eq!(cluster.state(then, state(Some(0), "Text8")), None);
+}
+
+#[crate::actor(version = 2)]
+pub mod incomplete {
+    pub struct State {}
+    pub enum Message {
+        Convert { percent: u8 },
+    }
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+    pub mod v1 {
+        pub enum Message {
+            Convert,
+        }
+    }
+}
+
+#[test]
+fn a_declared_version_invents_no_zero_for_a_new_parameter() {
+    let refused = crate::registry::Registry::new().register::<incomplete::Actor>().err().unwrap().to_string();
+    assert!(
+        refused.contains("adds `percent` in the message `Convert` (u8) without a default. Write `#[default"),
+        "{refused}"
+    );
+    assert!(of::<incomplete::Actor>().formers[0].message(&[0; 4]).is_err());
 }

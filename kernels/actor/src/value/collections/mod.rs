@@ -17,7 +17,7 @@ pub use set::Set;
 use crate::schema::{Field, Struct, Type};
 
 fn describe<const N: usize>(name: String, size: usize, align: usize, fields: [(&str, usize, Type); N]) -> Type {
-    let fields = fields.map(|(name, offset, ty)| Field { name: name.into(), offset: offset as u32, ty });
+    let fields = fields.map(|(name, offset, ty)| Field::new(name, offset as u32, ty));
     Type::Struct(Struct { name, size: size as u32, align: align as u32, fields: fields.into() })
 }
 

@@ -305,7 +305,7 @@ unsafe impl Plain for Decimal {
     const SIZE: usize = 16;
     const ALIGN: usize = 8;
     fn describe() -> schema::Type {
-        let words = (schema::HELD, 0, <[u64; 2]>::describe as fn() -> schema::Type);
+        let words = (schema::HELD, 0, <[u64; 2]>::describe as fn() -> schema::Type, None);
         schema::Type::structure("Decimal", 16, 8, &[words])
     }
     #[inline(always)]

@@ -115,7 +115,7 @@ unsafe impl Plain for Date {
     const SIZE: usize = <i64 as Plain>::SIZE;
     const ALIGN: usize = <i64 as Plain>::ALIGN;
     fn describe() -> schema::Type {
-        let days = (schema::HELD, 0, <i64 as Plain>::describe as fn() -> schema::Type);
+        let days = (schema::HELD, 0, <i64 as Plain>::describe as fn() -> schema::Type, None);
         schema::Type::structure(Kind::Date.name(), 8, 8, &[days])
     }
     #[inline(always)]

@@ -165,7 +165,7 @@ macro_rules! time_type {
             const SIZE: usize = <i64 as Plain>::SIZE;
             const ALIGN: usize = <i64 as Plain>::ALIGN;
             fn describe() -> schema::Type {
-                let micros = (schema::HELD, 0, <i64 as Plain>::describe as fn() -> schema::Type);
+                let micros = (schema::HELD, 0, <i64 as Plain>::describe as fn() -> schema::Type, None);
                 schema::Type::structure(Kind::$name.name(), 8, 8, &[micros])
             }
             #[inline(always)]

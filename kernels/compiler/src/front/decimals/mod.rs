@@ -25,6 +25,7 @@ const U64: Type = Type::Int(Int::U64);
 const LIMB: u64 = 10u64.pow(18);
 const SIGN: u64 = 1 << 39;
 const UPPER: u64 = SIGN - 1;
+const DIGITS_MAX: u32 = 28;
 const PLACES_MAX: i128 = 99_999;
 
 /// The methods that round, in the order of the library's modes.
@@ -60,8 +61,20 @@ pub fn is_valid(value: &TokenStream, span: Span) -> TokenStream {
 
 /// Returns the words of `digits` with this many places.
 fn words(digits: i128, places: i128) -> [u64; 2] {
-    let magnitude = digits.unsigned_abs() as u64;
-    [magnitude % LIMB, (-places << 40) as u64 | if digits < 0 { SIGN } else { 0 } | (magnitude / LIMB)]
+    let (magnitude, limb) = (digits.unsigned_abs(), u128::from(LIMB));
+    [(magnitude % limb) as u64, (-places << 40) as u64 | if digits < 0 { SIGN } else { 0 } | (magnitude / limb) as u64]
+}
+
+/// Returns the words of a decimal that is written like `-12.50` or `1.2E+7`.
+pub fn parse(text: &str) -> Option<[u64; 2]> {
+    let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let unsigned = number.strip_prefix('-').unwrap_or(number);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let digits = Some([whole, fraction].concat()).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
+    let digits = digits.parse().ok().filter(|digits| *digits < 10i128.pow(DIGITS_MAX))?;
+    let places = fraction.len() as i128 - i128::from(exponent.parse::<i32>().ok()?);
+    let [low, high] = (places.abs() <= PLACES_MAX).then(|| words(digits, places))?;
+    Some([low, if unsigned == number { high } else { high | SIGN }])
 }
 
 /// Writes the code of operations on the decimals `__a` and `__b`.

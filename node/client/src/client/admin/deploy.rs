@@ -85,6 +85,13 @@ impl Admin {
         loop {
             let progress = self.within(self.timeout).deploy_progress().await;
             let is_over = match &progress {
+                Ok(DeployProgress { revision: Some(now), refusal: Some(why), nodes }) if *now == revision + 1 => {
+                    if began.elapsed() >= limit || !nodes.values().any(|node| matches!(node, NodeProgress::Waits(_))) {
+                        let text = format!("the nodes have returned to the previous text, as revision {now}: {why}");
+                        return Err(refusal(Code::DataLoss, text));
+                    }
+                    false
+                }
                 Ok(progress) if progress.revision != Some(revision) => {
                     let text = format!("revision {revision} has been replaced in the meantime: see `ringhold program`");
                     return Err(refusal(Code::Conflict, text));

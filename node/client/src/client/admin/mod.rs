@@ -58,7 +58,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ringhold_actor::id::TypeId;
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::{ActorRequest, FormerMessage, Request, Response, TypeVersions, admin, recent};
+use ringhold_wire::wire::{ActorRequest, Request, Response, TypeVersions, admin, recent};
 use tokio::time::Instant;
 
 use super::{Client, Error};
@@ -181,12 +181,6 @@ impl Admin {
     /// Returns the version numbers of the connected node's actor types.
     pub(super) async fn type_versions(&self) -> Result<TypeVersions, Error> {
         call_cluster!(self, admin::Request::TypeVersions, admin::Response::TypeVersions(versions) => versions)
-    }
-
-    /// Lists the messages of former versions that have only gained fields since.
-    #[doc(hidden)]
-    pub async fn former_messages(&self) -> Result<Vec<FormerMessage>, Error> {
-        call_cluster!(self, admin::Request::FormerMessages, admin::Response::FormerMessages(messages) => messages)
     }
 
     /// Counts the queued messages and timers for a type in the connected node's checkpoints.

@@ -37,6 +37,7 @@ pub(super) struct Received {
     pub gap: Option<Gap>,
     /// This program's version of the type.
     pub schema: Arc<Schema>,
+    /// It holds the key of every event, also if a deploy has made the keys longer.
     pub key_type: KeyType,
 }
 
@@ -94,6 +95,12 @@ impl<A> EventBatch<A> {
         let entry = &self.received.entries[index];
         let (packed, _) = Packed::split_first(&self.received.bytes[entry.offset..]).expect("the page was checked");
         Event { id: entry.id, packed, reply: entry.reply.as_deref(), batch: &self.received, actor: PhantomData }
+    }
+
+    /// Returns the type of the events' keys.
+    #[doc(hidden)]
+    pub fn key_type(&self) -> KeyType {
+        self.received.key_type
     }
 
     /// Returns the gap, if events are missing since the previous batch and [gaps are accepted](super::Consumer::accept_gaps).
@@ -178,11 +185,12 @@ impl<'a, A> Event<'a, A> {
 }
 
 impl<A: Actor> Event<'_, A> {
-    /// Returns the emitted value. If another version of the type has emitted it, variants and fields are matched by name. Fields that
-    /// were added in either version are zero or left out.
+    /// Returns the emitted value. If another version of the type has emitted it, variants and fields are matched by name. A field that
+    /// the event lacks gets its default, and one that this program lacks is left out.
     ///
     /// # Errors
-    /// [`Code::ClientLayout`] if this program's `Reply` lacks the variant, or a field was renamed or has another type.
+    /// [`Code::ClientLayout`] if this program's `Reply` lacks the variant, a field was renamed, a value does not fit, or the event lacks
+    /// a field that has no default.
     pub fn value(&self) -> Result<A::Reply, Error> {
         let value = match self.reply {
             None => A::Reply::from_bytes(self.packed.value),

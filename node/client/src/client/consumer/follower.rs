@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_actor::event::LOST_LAYOUT;
-use ringhold_actor::id::SHARDS;
+use ringhold_actor::id::{KeyType, SHARDS};
 use ringhold_actor::schema::{Schema, Type};
 use ringhold_wire::wire::events::{Packed, Page, Position, Run, UNKNOWN};
 use tokio::sync::mpsc;
@@ -33,13 +33,25 @@ pub(super) struct Follower {
     layout_hash: u64,
     /// The `Reply` of each other layout that has occurred. `None` if the cluster does not know the layout.
     others: BTreeMap<u64, Option<Arc<Type>>>,
+    /// The longest keys of all those layouts.
+    key_type: KeyType,
 }
 
 impl Follower {
     pub fn new(instance: Arc<Instance>, schema: Schema, name: String, page_bytes: u32) -> Follower {
         let layout_hash = schema.layout_hash();
         let others = [(LOST_LAYOUT, None)].into();
-        Follower { instance, name, page_bytes, cursor: vec![0; SHARDS], schema: Arc::new(schema), layout_hash, others }
+        let key_type = schema.key_type();
+        Follower {
+            instance,
+            name,
+            page_bytes,
+            cursor: vec![0; SHARDS],
+            schema: Arc::new(schema),
+            layout_hash,
+            others,
+            key_type,
+        }
     }
 
     pub async fn run(mut self, to: mpsc::Sender<Result<Received, Error>>) {
@@ -85,6 +97,9 @@ impl Follower {
         for Run { layout_hash, .. } in &page.runs {
             if *layout_hash != self.layout_hash && !self.others.contains_key(layout_hash) {
                 let schema = self.instance.schema(link, *layout_hash).await?;
+                let longer =
+                    schema.as_ref().map(Schema::key_type).filter(|other| other.bytes() > self.key_type.bytes());
+                self.key_type = longer.unwrap_or(self.key_type);
                 self.others.insert(*layout_hash, schema.map(|schema| Arc::new(schema.reply)));
             }
         }
@@ -103,7 +118,7 @@ impl Follower {
             entries,
             ends,
             gap,
-            key_type: self.schema.key_type(),
+            key_type: self.key_type,
             schema: self.schema.clone(),
         }))
     }

@@ -174,7 +174,8 @@ impl Supervisor {
         let Some(session) = self.current() else { return self.reopen().await };
         let answers = session.client.stats().answers;
         match session.client.admin().within(PROBE_TIMEOUT).actor_types().await {
-            Ok(types) if layouts(&types) == layouts(&session.types) => Ok(session),
+            // A deploy may change a default and no layout.
+            Ok(types) if types.iter().map(|of| &of.schema).eq(session.types.iter().map(|of| &of.schema)) => Ok(session),
             Ok(types) => Ok(self.upgrade(types).await.map_or(session, Arc::new)),
             // The node is connected, but too busy for the request.
             Err(Error::Failed(_)) => Ok(session),

@@ -2,7 +2,7 @@
 //!
 //! Preparing changes nothing, so a coordinator that fails leaves nothing to clean up. After the activation the nodes need no coordinator.
 
-mod losses;
+pub(crate) mod losses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,8 +12,9 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use ringhold_actor::registry::SourceText;
+use ringhold_cluster::failpoint;
 use ringhold_cluster::state::{
-    Activation, Command, Member, NAME_BYTES_MAX, NewRevision, NodeNumber, NodeTypes, Refused, State,
+    Activation, Command, Deployment, Member, NAME_BYTES_MAX, NewRevision, NodeNumber, NodeTypes, Refused, State,
 };
 use ringhold_wire::wire::program::{Deploy, DeployProgress, DeploySource, Deployed, NodeProgress, TypePlan};
 use ringhold_wire::wire::{self, Code, Failed};
@@ -22,6 +23,7 @@ use tokio::time::{Instant, sleep};
 use super::{control_failure, refusal};
 use crate::membership::Cluster;
 use crate::membership::deploy::{DeployRequest, DeployResponse, Misfits};
+use crate::runtime::failpoint::Failpoint;
 
 /// The timeout for a quorum to answer.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -57,8 +59,10 @@ async fn attempt(cluster: &Cluster, request: &Deploy, is_last: bool) -> Result<D
     let deployed = state.current_source().filter(|source| source.is_deployed);
     let repeated = state.deployment().filter(|deployment| deployment.id == request.id);
     if let Some((deployed, deployment)) = deployed.as_ref().zip(repeated) {
-        let plan = deployment.plan.get(LENGTH_BYTES..).and_then(|plan| wire::decode(plan).ok()).unwrap_or_default();
-        return Ok(Deployed { revision: deployed.revision.clone(), is_new: true, plan });
+        if let Some(refusal) = deployment.refusal() {
+            return Err(Failed::new(Code::DataLoss, refusal));
+        }
+        return Ok(Deployed { revision: deployed.revision.clone(), is_new: true, plan: stored_plan(deployment) });
     }
     state.check_deploy(request.replaces).map_err(failure)?;
     let mut source = source_of(&state, &request.source)?;
@@ -83,10 +87,18 @@ async fn attempt(cluster: &Cluster, request: &Deploy, is_last: bool) -> Result<D
     proposed.map_err(|why| control_failure(&why))?.map_err(failure)?;
     let activated = cluster.control().read(QUORUM_TIMEOUT).await.ok();
     let activated = activated.filter(|state| state.deployment().is_some_and(|deployment| deployment.id == request.id));
+    if let Some(refusal) = activated.as_ref().and_then(|state| state.deployment()?.refusal()) {
+        return Err(Failed::new(Code::DataLoss, refusal));
+    }
     match activated.and_then(|state| state.revision(state.deployed_revision()?)) {
         Some(revision) => Ok(Deployed { revision, is_new: true, plan }),
         None => Err(Failed::new(Code::OutcomeUnknown, "cannot confirm the deploy: see `ringhold program`")),
     }
+}
+
+/// Returns the plan of a deploy, which is empty if it was too large to keep.
+pub(crate) fn stored_plan(deployment: &Deployment) -> BTreeMap<String, TypePlan> {
+    deployment.plan.get(LENGTH_BYTES..).and_then(|plan| wire::decode(plan).ok()).unwrap_or_default()
 }
 
 async fn read(cluster: &Cluster) -> Result<Arc<State>, Failed> {
@@ -146,8 +158,12 @@ async fn prepare(
     source.lineage = lineage;
     ask_all(cluster, state, &DeployRequest::Compile(source.clone()), skips_silent).await?;
 
-    let mut plan: BTreeMap<_, _> =
-        changes.into_iter().map(|(name, changes)| (name, TypePlan { changes, actors: 0 })).collect();
+    let type_plan = |(name, changes): (String, _)| {
+        let consumers = state.consumers().map(|of| of.opening).filter(|of| of.type_name == name).map(|of| of.name);
+        let plan = TypePlan { changes, actors: 0, consumers: consumers.collect() };
+        (name, plan)
+    };
+    let mut plan: BTreeMap<_, _> = changes.into_iter().map(type_plan).collect();
     let check = DeployRequest::Check { source, author: request.author.clone() };
     let mut unloadable = BTreeSet::new();
     let mut misfits = BTreeMap::<String, Misfits>::new();
@@ -163,8 +179,8 @@ async fn prepare(
         }
         checks.insert(node, checked);
     }
-    losses::refuse(&unloadable, &plan)?;
-    losses::refuse_misfits(&misfits)?;
+    failpoint!(Failpoint::MissesMisfits => (unloadable, misfits) = Default::default());
+    losses::refuse(&unloadable, &misfits, &plan)?;
     let (first, checked) =
         checks.pop_first().ok_or_else(|| Failed::new(Code::Unavailable, "no node has prepared the revision"))?;
     for (other, others) in &checks {
@@ -245,5 +261,6 @@ pub(super) async fn progress(cluster: &Cluster) -> Result<DeployProgress, Failed
         (member, progress)
     };
     let nodes = join_all(state.nodes.iter().map(|(node, member)| (*node, member.name.clone())).map(ask)).await;
-    Ok(DeployProgress { revision: Some(revision), nodes: nodes.into_iter().collect() })
+    let refusal = state.deployment().and_then(Deployment::refusal);
+    Ok(DeployProgress { revision: Some(revision), refusal, nodes: nodes.into_iter().collect() })
 }

@@ -292,10 +292,10 @@ pub mod untaxed {
 #[test]
 fn a_reply_that_has_waited_through_a_deploy_and_its_rollback_reaches_its_client() {
     let (first, second) = ([ActorType::of::<untaxed::Actor>()], [ActorType::of::<taxed::Actor>()]);
-    let deployed = Lineage::declared(&first).next(&second, "", &Edits::default()).unwrap().0;
+    let deployed = Lineage::declared(&first).next(&second, "", "", &Edits::default()).unwrap().0;
     let mut registry = Registry::new();
     registry.add_source(first.to_vec(), None).unwrap();
-    registry.follow(&deployed.next(&first, "", &Edits::default()).unwrap().0);
+    registry.follow(&deployed.next(&first, "", "", &Edits::default()).unwrap().0);
     let registry = Arc::new(registry);
     let client = |of: &ActorType| FormerTypes::of([("price", of.layout_hash)].into_iter(), &registry);
     let told = |client: FormerTypes, version, bytes: &[u8]| {

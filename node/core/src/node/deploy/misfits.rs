@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringhold_actor::former::Version;
+use ringhold_actor::former::{NotConverted, Version};
 use ringhold_actor::id::TypeId;
 use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_actor::tenant::Tenant;
@@ -44,7 +44,8 @@ pub(super) fn find(
         {
             let misfits = found.entry(version.schema.name.clone()).or_insert_with(|| {
                 let (key, tenant) = (version.schema.key_in_state(id.key, state), of_tenant(cluster, tenant));
-                Misfits { count: 0, example: format!("in {} {key}{tenant}, {why}", version.schema.name) }
+                let why = matches!(why, NotConverted::Value { .. }).then(|| why.to_string());
+                Misfits { count: 0, actor: format!("{} {key}{tenant}", version.schema.name), why }
             });
             misfits.count += 1;
         }

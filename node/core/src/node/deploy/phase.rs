@@ -85,6 +85,9 @@ impl Phase {
             (Up { .. }, Event::Begins) => Phase::default(),
             (Starting(next), Event::Wants(wanted)) => Starting(NextStart { wanted, ..next }),
             (StandingBy(next), Event::Wants(wanted)) => StandingBy(NextStart { wanted, ..next }),
+            (Switching { next, was_up }, Event::Wants(wanted)) => {
+                Switching { next: NextStart { wanted, ..next }, was_up }
+            }
             (Starting(next), Event::OthersSwitch) => StandingBy(next),
             (Starting(next), Event::Fails { id, why }) => {
                 let before = next.failure.as_ref().filter(|failure| failure.id == id);

@@ -8,15 +8,16 @@ use ringhold_actor::registry::{Registry, SourceText};
 use ringhold_actor::schema::Type;
 use ringhold_actor::schema::lineage::{Edits, Lineage};
 use ringhold_cluster::jobs::{Jobs, on};
-use ringhold_cluster::state::{NewRevision, pack_lineage, unpack_lineage};
+use ringhold_cluster::state::{NewRevision, Retraction, State, pack_lineage, unpack_lineage};
 use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
 use ringhold_wire::network::BoxFuture;
-use ringhold_wire::wire::program::{NodeProgress, Unconverted};
+use ringhold_wire::wire::program::{NodeProgress, RevisionSource, Unconverted};
 use ringhold_wire::wire::{ActorType, Code, Failed};
 use tokio::time::{Instant, sleep};
 
 use super::phase::Phase;
 use super::{Deployer, misfits};
+use crate::admin::deploy::{losses, stored_plan};
 use crate::config::Config;
 use crate::device::cuda::sharers;
 use crate::device::host::{Devices, Kernel, Planned, workers};
@@ -96,7 +97,8 @@ impl Preparer {
             None => Lineage::declared(running.source_types()),
         };
         let next = self.deployer.load(source.clone(), false).await?.registry;
-        let planned = before.next(next.source_types(), &source.text, edits);
+        let replaced = self.cluster.state().current_source().map(|source| source.text).unwrap_or_default();
+        let planned = before.next(next.source_types(), &replaced, &source.text, edits);
         let (lineage, changes) = planned.map_err(|why| Failed::new(Code::InvalidArgument, why.to_string()))?;
         Ok(DeployResponse::Planned { lineage: pack_lineage(lineage)?, changes })
     }
@@ -116,6 +118,9 @@ impl Preparer {
         let loaded = self.deployer.load(source, true).await?;
         let config = loaded.configure(&self.config);
         let registry = loaded.registry;
+        if let Some(router) = self.router().filter(|router| may_lose_actors(&router.registry, &registry)) {
+            await_checkpoints(&router).await;
+        }
         let (mut unloadable, misfits) = self.check_checkpoints(self.store()?, &registry).await?;
         let mut actors = BTreeMap::new();
         let running = self.router().map(|router| actor_types(&router)).unwrap_or_default();
@@ -131,6 +136,23 @@ impl Preparer {
         let revision = revision.expect("a loaded registry has its text");
         let types = node_types(&config, &registry);
         Ok(DeployResponse::Checked(Box::new(Checked { revision, types, actors, unloadable, misfits })))
+    }
+
+    /// Checks the node's last checkpoints of a switch, which may have actors that were written after [`Preparer::check`]. If the
+    /// deployed revision cannot load one, returns the command that makes all nodes start the running text again.
+    pub(super) async fn check_again(&self, wanted: RevisionSource, state: &State) -> Option<Retraction> {
+        let (revision, running) = (wanted.revision.number, self.deployer.memory.lock().loaded.clone());
+        let next = self.deployer.load(wanted.into(), true).await.ok()?.registry;
+        if !may_lose_actors(&running.registry, &next) {
+            return None;
+        }
+        let (unloadable, misfits) = self.check_checkpoints(self.store.as_ref()?, &next).await.ok()?;
+        let deployment = state.deployment()?;
+        let refusal = losses::refuse(&unloadable, &misfits, &stored_plan(deployment)).err()?.text;
+        let author = state.revision(revision)?.author;
+        let previous = NewRevision::of(&running.registry, author, self.cluster.options.network.wall_us())?;
+        let types = node_types(&running.configure(&self.config), &running.registry);
+        Some(Retraction { node: self.cluster.number(), revision, previous, types, refusal })
     }
 
     /// Fills the kernel cache, so that the devices need not compile during the pause.
@@ -163,13 +185,6 @@ impl Preparer {
         store: &Checkpoints,
         registry: &Arc<Registry>,
     ) -> Result<(BTreeSet<String>, BTreeMap<String, Misfits>), Failed> {
-        let may_fail =
-            |running: &Registry| drops_a_layout(running, registry) || misfits::are_possible(running, registry);
-        if let Some(router) = &self.router()
-            && may_fail(&router.registry)
-        {
-            await_checkpoints(router).await;
-        }
         let state = self.cluster.state();
         let devices = state.devices_of(self.cluster.number());
         let devices: Vec<String> = devices
@@ -180,12 +195,13 @@ impl Preparer {
             let (mut names, mut found) = (BTreeSet::new(), BTreeMap::new());
             for device in &devices {
                 match check_device_types(&store, device, &registry) {
-                    Ok(()) => misfits::find(&store, device, &registry, &state, &mut found)?,
+                    Ok(()) => {}
                     Err(checkpoints::Error::Types { mismatches, .. }) => {
                         names.extend(mismatches.into_iter().map(|of| of.name))
                     }
                     Err(why) => return Err(why),
                 }
+                misfits::find(&store, device, &registry, &state, &mut found)?;
             }
             Ok((names, found))
         };
@@ -276,8 +292,9 @@ fn obstacle(router: &Router) -> Option<NodeProgress> {
 }
 
 /// Returns whether the next types cannot load some actors that the running ones may have.
-fn drops_a_layout(running: &Registry, next: &Registry) -> bool {
+fn may_lose_actors(running: &Registry, next: &Registry) -> bool {
     running.types().iter().any(|of| !loads_states(next, &of.schema.name, of.layout_hash))
+        || misfits::are_possible(running, next)
 }
 
 /// Waits until the checkpoints contain the actors that have been created or deleted so far. A device that makes none in time is judged

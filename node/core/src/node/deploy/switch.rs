@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringhold_cluster::failpoint;
 use ringhold_cluster::state::{State, SwitchStep};
 use ringhold_wire::network::BoxFuture;
+use ringhold_wire::wire::program::RevisionSource;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::phase::{Event, Phase};
@@ -45,16 +46,23 @@ impl Node {
             if let Some(wanted) = &wanted {
                 tracing::info!("the node switches to revision {}", wanted.revision.number);
             }
-            preparer.deployer.step(Event::Switches { wanted: wanted.map(Box::new), planned: preparer.planned.clone() });
+            preparer
+                .deployer
+                .step(Event::Switches { wanted: wanted.clone().map(Box::new), planned: preparer.planned.clone() });
             let was_up = matches!(preparer.deployer.memory.lock().phase, Phase::Switching { was_up: true, .. });
             // A device that has not come up may never make its last checkpoint.
             let limit = if was_up { self.drain_timeout.max(STEP_TIMEOUT_MIN) } else { self.drain_timeout };
             tokio::select! {
                 biased;
                 why = self.dismissed() => tracing::warn!("{why}"),
-                is_complete = self.stop_with_others(&state, limit) => {
+                is_complete = self.stop_with_others(&state, wanted.filter(|_| was_up), limit) => {
                     preparer.deployer.memory.lock().is_stop_incomplete = was_up && !is_complete;
                 }
+            }
+            let now = self.cluster.state();
+            if now.deployed_revision() != state.deployed_revision() {
+                let retracted = now.current_source().filter(|source| source.is_deployed);
+                preparer.deployer.step(Event::Wants(retracted.map(Box::new)));
             }
             let leave = async {
                 self.cluster.end_for_restart().await;
@@ -65,7 +73,8 @@ impl Node {
     }
 
     /// Returns whether all messages have been delivered or are in the last checkpoints. `limit` applies to each of those two steps.
-    async fn stop_with_others(&self, before: &State, limit: Duration) -> bool {
+    /// If the revision `checked` cannot load the actors of those checkpoints, the deploy is retracted.
+    async fn stop_with_others(&self, before: &State, checked: Option<RevisionSource>, limit: Duration) -> bool {
         let began = Instant::now();
         failpoint!(Failpoint::ReportsStopEarly => {
             self.cluster.report_step(SwitchStep::Stopped).await;
@@ -88,6 +97,13 @@ impl Node {
         let has_stored = self.migrator.hand_over(limit, HOST_TIMEOUT).await;
         let stored = began.elapsed();
         self.stop_devices(STOP_TIMEOUT).await;
+        // No node starts before this one has reported its stop.
+        if let Some((preparer, wanted)) = self.preparer.as_ref().zip(checked)
+            && let Some(retraction) = preparer.check_again(wanted, before).await
+        {
+            tracing::warn!("the nodes return to the previous revision: {}", retraction.refusal);
+            let _ = timeout(limit, self.cluster.retract(retraction)).await;
+        }
         // Until then, other nodes need this one for their quorum and their replicas.
         self.await_step(SwitchStep::Stopped, limit).await;
         if self.cluster.leads() && before.nodes.len() > 1 {
