@@ -173,11 +173,10 @@ RH_FN void write_zeros(T& value) {
     for (u32 i = 0; i < sizeof(T); i++) reinterpret_cast<u8*>(&value)[i] = 0;
 }
 
-// Writes a word of a default to an address that is aligned for it.
-template <class T>
+// Writes a word of a default, which has this many bytes.
+template <u32 bytes>
 RH_FN void put(u8* to, u64 word) {
-    const T value = (T)word;
-    __builtin_memcpy(to, &value, sizeof(T));
+    for (u32 i = 0; i < bytes; i++) to[i] = (u8)(word >> 8 * i);
 }
 
 // `[value; N]`

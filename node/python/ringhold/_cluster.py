@@ -70,7 +70,7 @@ class Cluster(BaseCluster):
     ) -> ClassActors[A]:
         """Adds or replaces classes in the running cluster, keeps all actors, and returns those of the first class.
 
-        New attributes start as zero. A change that would lose data raises `SourceError` before anything stops.
+        New attributes get their defaults. A change that would lose data raises `SourceError` before anything stops.
 
         Args:
             drop: The attributes whose values may be lost, such as `["account.note"]`.

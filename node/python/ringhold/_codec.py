@@ -300,7 +300,9 @@ def _labelled(types: dict[str, t.Type], label: str, fields: dict[str, Any]) -> t
     if label in types:
         return types[label]
     later = (of for name, of in types.items() if _native.ActorType.may_succeed(label, name))
-    return next((of for of in later if dict(t.variant_fields(of)).keys() == fields.keys()), None)
+    alike = [of for of in later if dict(t.variant_fields(of)).keys() == fields.keys()]
+    deques = (of for of in alike if isinstance(of, t.Deque) and label == f"{of.label}{of.size}")
+    return next(deques, alike[0] if alike else None)
 
 
 def _member(of: t.Type, fields: dict[str, Any]) -> Any:

@@ -87,6 +87,8 @@ def conformed(of: t.Type, value: Any) -> Any:
             return uuid.UUID(value)
         case t.TIME if isinstance(value, dt.datetime) and value.utcoffset() is not None:
             return value.astimezone(dt.UTC)
+        case t.TIME if isinstance(value, dt.datetime):
+            raise TypeError(f"expected `datetime` with a zone, found {value!r}: give it `tzinfo=UTC`")
         case t.DATE if type(value) is dt.date:
             return value
         case t.DELTA if isinstance(value, dt.timedelta):

@@ -10,6 +10,7 @@ import pytest
 
 import ringhold
 import ringhold.testing
+from ringhold._schema.classes import describe
 from ringhold._translate import translate
 
 STORED = Path(__file__).parents[2] / "tests/released/c8ef4652/till.rs"
@@ -46,6 +47,7 @@ class Shop(ringhold.Actor):
     code: int | str = "é\\"]"
     opened: date = date(2026, 1, 31)
     rates: Annotated[list[float], 3] = [0.5] * 3
+    low: float = -0.0
     stock: dict[tuple[int, bool], list[timedelta]] = {(1, True): [timedelta(seconds=-2)]}
     def pay(self, cents: int, times: int = 2, tariff: Tariff = Tariff()) -> decimal.Decimal:
         return cents * times + tariff.fee
@@ -69,6 +71,7 @@ def test_nodes_the_model_and_clients_without_the_class_agree_on_defaults(load):
         assert command(cluster, "actor", "ask", "shop", "2", message) == {"Decimal": {"value": "10.30"}}
         shop = cluster.actors(module.Shop)[1]
         assert (shop.tariff, shop.free) == (module.Tariff(), module.Tariff(0, set()))
+        assert repr(shop.low) == "-0.0"
         for name in module.Shop.__annotations__:
             assert getattr(shop, name) == getattr(model, name) == getattr(module.Shop, name, module.Tariff()), name
         with pytest.raises(ringhold.MessageError, match="the frame has no `times`"):
@@ -192,3 +195,20 @@ def test_a_class_of_release_0_3_keeps_its_actors_clients_and_exports(load, tmp_p
         assert command(cluster, "actor", "import", tmp_path / "export", "--yes")["created"] == 2
         tills = cluster.actors(module.Till)
         assert (tills[1].label, tills[2].limit) == ("a", 500)
+
+
+def test_another_method_renames_no_reply(load):
+    def labels(*results):
+        methods = "".join(
+            f"    def m{n}(self) -> {of}: raise ValueError\n" for n, of in reversed([*enumerate(results)])
+        )
+        return set(describe(load(f"class It(ringhold.Actor):\n{methods}").It).replies)
+
+    assert labels("Annotated[deque[int], 2]", "list[str]") == {"M0Result", "ListText"}
+    assert labels(
+        "Annotated[deque[int], 2]", "list[str]", "Annotated[deque[int], 5]", "Annotated[list[str], ringhold.AtMost(2)]"
+    ) == {
+        "M0Result",
+        "M2Result",
+        "ListText",
+    }

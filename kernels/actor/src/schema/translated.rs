@@ -26,7 +26,7 @@ pub fn is_later(text: &str) -> bool {
 pub fn may_succeed(early: &str, later: &str) -> bool {
     let (bare, has_dict) = without_layout(early);
     early.contains(|c: char| c.is_ascii_digit()) && bare == without_layout(later).0
-        || has_dict && later.ends_with("Result")
+        || (has_dict || early.contains("Deque") && !early.contains("UpTo")) && later.ends_with("Result")
 }
 
 /// Removes the capacities and hashes from a name. Also returns whether it had a hash.

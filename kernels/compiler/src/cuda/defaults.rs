@@ -56,7 +56,7 @@ fn value(module: &Module, ty: &Ty, bytes: &[u8], at: &str, lines: &mut Vec<Strin
             for (index, word) in bytes.chunks(width).enumerate() {
                 let word = word.iter().rev().fold(0u64, |word, byte| word << 8 | u64::from(*byte));
                 if word != 0 {
-                    lines.push(format!("rh::put<rh::u{}>({at} + {}u, {word}ull);", 8 * width, index * width));
+                    lines.push(format!("rh::put<{width}>({at} + {}u, {word}ull);", index * width));
                 }
             }
         }

@@ -74,11 +74,10 @@ class ActorClass:
     def with_results(self, results: Mapping[str, t.Type]) -> ActorClass:
         """Adds the inferred results of some messages."""
         messages: dict[str, Message] = {}
-        replies: dict[str, t.Type] = {}
         for name, message in self.messages.items():
             signature = dataclasses.replace(message.signature, result=results.get(name, message.signature.result))
-            messages[name] = _message(name, signature, messages, replies, self.key)
-        return dataclasses.replace(self, messages=messages, replies=dict(sorted(replies.items())))
+            messages[name] = _message(name, signature, messages)
+        return dataclasses.replace(self, messages=messages, replies=_replies(messages, self.key))
 
     def reply_label(self, member: t.Type, message: Message | None = None) -> str | None:
         """Returns the reply that holds a member of a result. `message` is the one that is being answered, if known."""
@@ -199,8 +198,9 @@ def describe(cls: type, problems: Problems | None = None) -> ActorClass:
             _check_member(cls, method, member)
             if method in public:
                 with blamed(location_of(member)):
-                    messages[method] = _message(method, read_signature(member, cls, key), messages, replies, key)
+                    messages[method] = _message(method, read_signature(member, cls, key), messages)
     with found.noting(), blamed_on(cls):
+        replies = _replies(messages, key)
         if not t.identifier(name).removeprefix("r#").isidentifier():
             raise Unsupported("the name of a class must begin with a letter: rename it")
         if not public:
@@ -208,7 +208,7 @@ def describe(cls: type, problems: Problems | None = None) -> ActorClass:
     if not problems:
         found.check()
     invalid = frozenset({*annotations, *public} - {*state, *messages})
-    return ActorClass(name, key, tuple(state.items()), messages, dict(sorted(replies.items())), given, invalid)
+    return ActorClass(name, key, tuple(state.items()), messages, replies, given, invalid)
 
 
 def _check_member(cls: type, name: str, member: object) -> None:
@@ -250,9 +250,7 @@ def _attribute(name: str, hint: Any, members: dict[str, Any], given: dict[str, A
     return of
 
 
-def _message(
-    name: str, signature: Signature, earlier: dict[str, Message], replies: dict[str, t.Type], key: t.Type
-) -> Message:
+def _message(name: str, signature: Signature, earlier: dict[str, Message]) -> Message:
     message = Message(name, t.identifier(t.camel_case(name)), signature)
     if any(other.variant == message.variant for other in earlier.values()):
         raise Unsupported(f"another method is also the message `{message.variant}`: rename one")
@@ -260,24 +258,36 @@ def _message(
         t.identifier(parameter)
     if message.signature.result.has_askers:
         raise Unsupported("a reply cannot contain an asker: return another value")
+    named = {it.label: it for other in earlier.values() for it in other.signature.result.members}
     for member in message.signature.result.members:
-        if member != t.HOLE:
-            _add_reply(member, message, replies, key)
+        other = named.get(member.label, member)
+        if other != member and any(isinstance(it, t.Named) and not _has_own_reply(it) for it in (member, other)):
+            raise Unsupported(f"two types of replies are named `{member.label}`: rename one")
     return message
 
 
-def _add_reply(member: t.Type, message: Message, replies: dict[str, t.Type], key: t.Type) -> None:
-    """Names a reply after its type. An inferred dict has no name, so its reply is named after the method."""
-    labels = [member.label, message.own_label]
-    if isinstance(member, t.Named) and not _has_inferred_dict(member):
-        labels.pop()
-    for label in reversed(labels) if _has_inferred_dict(member) else labels:
-        shared = t.joined(replies.setdefault(label, member), member)
-        if shared and (shared in (member, replies[label]) or capacities.fits([shared], key)):
-            replies[label] = shared
-            return
-    raise Unsupported(f"two types of replies are named `{member.label}`: rename one")
+def _replies(messages: dict[str, Message], key: t.Type) -> dict[str, t.Type]:
+    """Names each reply after its type, or else after its method. No name depends on the order of the methods."""
+    results = [(each, of) for each in messages.values() for of in each.signature.result.members if of != t.HOLE]
+    replies: dict[str, t.Type] = {}
+    for message, of in results:
+        alike = [other for _, other in results if other.label == of.label and not _has_own_reply(other)]
+        shared = None if _has_own_reply(of) else _shared(alike, key)
+        # A second such member of one result is named after its type.
+        is_own = not shared and replies.setdefault(message.own_label, of) == of
+        if not is_own and replies.setdefault(of.label, shared or of) != (shared or of):
+            raise Unsupported(f"two types of replies are named `{of.label}`: return a record instead")
+    return dict(sorted(replies.items()))
 
 
-def _has_inferred_dict(of: t.Type) -> bool:
-    return not t.is_declared_record(of) and (isinstance(of, t.Entries) or any(map(_has_inferred_dict, of.parts)))
+def _shared(types: list[t.Type], key: t.Type) -> t.Type | None:
+    """Returns the reply that holds all these results, if one does."""
+    shared: t.Type | None = types[0]
+    for of in types:
+        shared = shared and t.joined(shared, of)
+    return shared if shared in types or (shared and capacities.fits([shared], key)) else None
+
+
+def _has_own_reply(of: t.Type) -> bool:
+    """An inferred dict has no name, and deques with different `maxlen` cannot share a reply."""
+    return not t.is_declared_record(of) and (isinstance(of, t.Entries | t.Deque) or any(map(_has_own_reply, of.parts)))

@@ -556,8 +556,8 @@ def decimal_text(value: decimal.Decimal) -> str:
 
 
 def is_zero(of: Type, value: Any) -> bool:
-    """Returns whether a value is the zero of its type. `Decimal("0.00")` is not, because it keeps its places."""
-    return bool(value == of.zero()) and not re.search(r"Decimal\('(?!0')", repr(value))
+    """Returns whether a value is the zero of its type. `Decimal("0.00")` and `-0.0` are not."""
+    return bool(value == of.zero()) and not re.search(r"Decimal\('(?!0')|-0\.0\b", repr(value))
 
 
 def variant_fields(member: Type) -> Fields:

@@ -402,7 +402,8 @@ class Module:
 
 def _check_default(name: str, of: t.Type, default: object) -> None:
     try:
-        conformed(of, default)
+        if conformed(of, default) != default and type(default) is int:
+            raise OverflowError(f"a `float` cannot hold {default} exactly")
     except (OverflowError, TypeError, ValueError) as error:
         raise Unsupported(f"invalid default of `{name}`: {error}") from None
 

@@ -103,9 +103,16 @@ impl Affected<'_> {
             let is_other = change.is_loss() || has_other_name(change) || change.effect == Effect::Required;
             is_other && !plan.consumers.is_empty()
         };
+        // A handler probably sends the new reply in place of the removed one.
+        let whole_replies =
+            |effect: Effect| roots(Part::Reply, &|change| change.effect == effect && change.path == change.root());
+        let mut replaced = whole_replies(Effect::Removed);
+        if whole_replies(Effect::Added).is_empty() {
+            replaced.clear();
+        }
         Affected {
             broken_messages: broken(Part::Message),
-            broken_replies: broken(Part::Reply),
+            broken_replies: &broken(Part::Reply) | &replaced,
             limited_messages: unless_broken(Part::Message, &Change::is_limit),
             limited_replies: unless_broken(Part::Reply, &Change::is_limit),
             broken_json: unless_broken(Part::Message, &has_other_name),

@@ -5,6 +5,7 @@ mod differences;
 mod forms;
 mod losses;
 mod numbers;
+pub(super) mod unions;
 
 use std::collections::HashSet;
 
@@ -46,7 +47,8 @@ pub fn carry_either_way(from: &Type, to: &Type, bytes: &[u8]) -> Option<Vec<u8>>
 pub(super) enum Direction {
     /// Every part of the value needs a counterpart.
     Forward,
-    /// Like `Forward`, within a field that is [`TRIMMED`]: collections leave out the entries that do not fit.
+    /// Like `Forward`, within a field that is [`TRIMMED`]: collections leave out the entries that do not fit, and
+    /// arrays reset such items.
     Trimming,
     /// Like `Forward`, and an added field needs a default.
     Strict,
@@ -106,19 +108,41 @@ impl Direction {
             (Shape::Tuple(_) | Shape::Struct(_), Shape::Tuple(_) | Shape::Struct(_)) => {
                 self.fields(from.fields(), to.fields(), bytes, out)
             }
-            (Shape::Enum(from), Shape::Enum(to)) => self.variant(from, to, bytes, out),
+            (Shape::Enum(was), Shape::Enum(is)) if was.name == is.name => self.variant(was, is, bytes, out),
+            _ if let Some((tag, variant)) = unions::member(from, to) => {
+                if bytes[..4] != (tag as u32).to_le_bytes() {
+                    return Err(Misfit::Variant { path: String::new() });
+                }
+                self.fields(&variant.fields, &unions::member_fields(to), bytes, out)
+            }
+            _ if let Some((tag, variant)) = unions::member(to, from) => {
+                out[..4].copy_from_slice(&(tag as u32).to_le_bytes());
+                self.fields(&unions::member_fields(from), &variant.fields, bytes, out)
+            }
+            (Shape::Enum(was), Shape::Enum(is)) => self.variant(was, is, bytes, out),
             (Shape::Array(item, _), _) if item.scalar().is_some() && from == to => copy(to, bytes, out),
             (Shape::Array(was, was_length), Shape::Array(is, length)) => {
                 let kept = was_length.min(length);
                 let is_rest_zero = || bytes[kept * was.size()..from.size()].iter().all(|byte| *byte == 0);
                 require(was_length <= length || self == Direction::Back && is_rest_zero())?;
-                (0..kept).try_for_each(|i| self.fill(was, is, &bytes[i * was.size()..], &mut out[i * is.size()..]))
+                (0..kept).try_for_each(|i| self.item(was, is, &bytes[i * was.size()..], &mut out[i * is.size()..]))
             }
             _ if let Some((was, is)) = collections(from, to) => self.entries(&was, &is, bytes, out),
             _ if numbers::fit(from, to) != Fit::Never => {
                 numbers::convert(from, to, bytes, out, self == Direction::Back)
             }
             _ => forms::convert(from, to, bytes, out),
+        }
+    }
+
+    fn item(self, from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> Filled {
+        match self.fill(from, to, bytes, out) {
+            Err(_) if self == Direction::Trimming => {
+                out[..to.size()].fill(0);
+                to.write_initial(out);
+                Ok(())
+            }
+            filled => filled,
         }
     }
 

@@ -1,10 +1,12 @@
-//! Makes the view of a layout that a deploy replaces, and updates the views of earlier layouts. All schemas here lack their keys.
+//! Makes the view of a layout that a deploy replaces. All schemas here lack their keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 use super::{Change, Edits, Effect, InvalidEdit, NEEDS_DEFAULTS, Part};
-use crate::carry::{DROPPED, Fit, GONE, TRIMMED, collections, leaf_fit, may_refuse_entries, none_is_default, unmarked};
+use crate::carry::{
+    DROPPED, Fit, GONE, TRIMMED, collections, leaf_fit, may_refuse_entries, none_is_default, unions, unmarked,
+};
 use crate::schema::{Field, Schema, Shape, Type, Variant, translated};
 use crate::suggest;
 
@@ -65,11 +67,11 @@ impl Place {
     }
 }
 
-fn parts(schema: &Schema) -> [(Part, &Type); 3] {
+pub(super) fn parts(schema: &Schema) -> [(Part, &Type); 3] {
     [(Part::State, &schema.state), (Part::Message, &schema.message), (Part::Reply, &schema.reply)]
 }
 
-fn parts_mut(schema: &mut Schema) -> [&mut Type; 3] {
+pub(super) fn parts_mut(schema: &mut Schema) -> [&mut Type; 3] {
     [&mut schema.state, &mut schema.message, &mut schema.reply]
 }
 
@@ -128,7 +130,7 @@ impl<'a> Rules<'a> {
         }
 
         if let Some(path) = edits.drops.iter().find(|path| by_path[*path].is_disjoint(&self.used_drops)) {
-            let why = "it is no field that the deploy removes, or gives a type that cannot hold its stored values. Leave the option out";
+            let why = "it is no field that the deploy removes, or gives a type that cannot hold its stored values. For a variant, name the field that holds it. Otherwise leave the option out";
             return Err(InvalidEdit::drop(of, path, why.into()));
         }
         if let Some((path, name)) = edits.renames.iter().find(|(path, _)| by_path[path].is_disjoint(&self.used_renames))
@@ -155,9 +157,23 @@ impl<'a> Rules<'a> {
             changes.push(place.change(Some(view), effect));
         }
         let within = place.within(view);
+        let kept_member = unions::member(view, to).map(|(_, variant)| variant.name.clone());
         match (view.is_option(), view, to.shape()) {
             (true, view, _) => self.map_type(held_mut(view), to.without_option(), place, changes),
             (false, view, Shape::Option(some)) => self.map_type(view, &some.ty, place, changes),
+            (false, Type::Enum(union), _) if let Some(name) = kept_member => {
+                let only = Variant { name, fields: unions::member_fields(to) };
+                self.map_variants(&mut union.variants, &[only], &within, changes);
+                true
+            }
+            (false, view, _) if let Some((_, variant)) = unions::member(to, view) => {
+                match (unions::wrapped(variant, view), view) {
+                    (None, Type::Struct(record)) => {
+                        self.map_fields(&mut record.fields, &variant.fields, &within, changes)
+                    }
+                    (held, view) => held.is_some_and(|held| self.map_type(view, &held.ty, place, changes)),
+                }
+            }
             (false, Type::Struct(view), Shape::Tuple(_) | Shape::Struct(_)) => {
                 self.map_fields(&mut view.fields, to.fields(), &within, changes)
             }
@@ -293,6 +309,8 @@ fn fit(view: &Type, to: &Type, part: Part) -> Option<Fit> {
     let (from, to) = if part == Part::Reply { (to, view) } else { (view, to) };
     let always_if = |holds_all: bool| Some(if holds_all { Fit::Always } else { Fit::Depends });
     match (from.shape(), to.shape()) {
+        _ if unions::member(from, to).is_some() => Some(Fit::Depends),
+        _ if unions::member(to, from).is_some() => Some(Fit::Always),
         (Shape::Option(_), Shape::Option(_))
         | (Shape::Enum(_), Shape::Enum(_))
         | (Shape::Tuple(_) | Shape::Struct(_), Shape::Tuple(_) | Shape::Struct(_)) => None,
@@ -323,7 +341,7 @@ fn converts_only_if_empty(view: &Type, to: &Type) -> bool {
 }
 
 /// Returns the type that an `Option` holds.
-fn held_mut(option: &mut Type) -> &mut Type {
+pub(super) fn held_mut(option: &mut Type) -> &mut Type {
     items_mut(option).pop().expect("an option holds a value")
 }
 
@@ -338,7 +356,7 @@ fn items(ty: &Type) -> Vec<&Type> {
 }
 
 /// Pairs the items of a view with their counterparts. A ring of pairs corresponds to a map's keys and values.
-fn paired_items<'v, 't>(view: &'v mut Type, to: &'t Type) -> Vec<(&'v mut Type, &'t Type)> {
+pub(super) fn paired_items<'v, 't>(view: &'v mut Type, to: &'t Type) -> Vec<(&'v mut Type, &'t Type)> {
     let halves = |pair: &'t Type| pair.fields().iter().map(|half| &half.ty).collect();
     match (view.shape(), to.shape()) {
         (Shape::Ring(_), Shape::Map(_)) => match items_mut(view).pop() {
@@ -435,57 +453,6 @@ fn visit(ty: &Type, twin: &Type, place: &Place, each: &mut Visitor<'_>) {
             for (item, twin) in items(ty).into_iter().zip(items(twin)) {
                 visit(item, twin, place, each);
             }
-        }
-    }
-}
-
-/// Updates the view of an earlier layout, whose names are those of the layout `replaced`, which has just got the view `its_view`.
-pub(super) fn follow(view: &mut Schema, replaced: &Schema, its_view: &Schema) {
-    let replaced = parts(replaced).into_iter().zip(parts(its_view));
-    for (view, ((_, replaced), (_, its_view))) in parts_mut(view).into_iter().zip(replaced) {
-        follow_type(view, replaced, its_view);
-    }
-}
-
-fn follow_type(view: &mut Type, replaced: &Type, its_view: &Type) {
-    match (view.is_option(), replaced.is_option()) {
-        (true, false) => return follow_type(held_mut(view), replaced, its_view),
-        (false, true) => return follow_type(view, replaced.without_option(), its_view.without_option()),
-        _ => {}
-    }
-    if collections(view, replaced).is_some() {
-        let originals: Vec<&Type> = paired_items(view, replaced).into_iter().map(|(_, item)| item).collect();
-        for ((view, its_view), replaced) in paired_items(view, its_view).into_iter().zip(originals) {
-            follow_type(view, replaced, its_view);
-        }
-        return;
-    }
-    match (view, replaced, its_view) {
-        (Type::Array(view, _), Type::Array(replaced, _), Type::Array(its_view, _)) => {
-            follow_type(view, replaced, its_view)
-        }
-        (Type::Struct(view), ..) => follow_fields(&mut view.fields, replaced.fields(), its_view.fields()),
-        (Type::Enum(view), Type::Enum(replaced), Type::Enum(its_view)) => {
-            for variant in &mut view.variants {
-                let mut pairs = replaced.variants.iter().zip(&its_view.variants);
-                if let Some((replaced, its_view)) = pairs.find(|(replaced, _)| replaced.name == variant.name) {
-                    variant.name.clone_from(&its_view.name);
-                    follow_fields(&mut variant.fields, &replaced.fields, &its_view.fields);
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
-fn follow_fields(view: &mut [Field], replaced: &[Field], its_view: &[Field]) {
-    for field in view {
-        let mut pairs = replaced.iter().zip(its_view);
-        if let Some((replaced, its_view)) = pairs.find(|(it, _)| it.name == unmarked(&field.name)) {
-            let stays_trimmed = field.name.starts_with(TRIMMED) && ![GONE, DROPPED].contains(&its_view.name.as_str());
-            field.name =
-                if stays_trimmed { format!("{TRIMMED}{}", unmarked(&its_view.name)) } else { its_view.name.clone() };
-            follow_type(&mut field.ty, &replaced.ty, &its_view.ty);
         }
     }
 }

@@ -8,6 +8,7 @@
 //! The agreed state stores the encoding of [`Lineage`].
 
 mod change;
+mod follow;
 mod mapping;
 
 use std::collections::BTreeMap;
@@ -174,7 +175,7 @@ impl History {
         }
         self.formers.retain(|former| former.layout_hash != layout_hash);
         for former in &mut self.formers {
-            mapping::follow(&mut former.view, &from, &view);
+            follow::follow(&mut former.view, &from, &view);
         }
         let schema = std::mem::replace(&mut self.present, schema.clone());
         let version = std::mem::replace(&mut self.version, version);

@@ -555,3 +555,74 @@ fn a_declared_version_invents_no_zero_for_a_new_parameter() {
     );
     assert!(of::<incomplete::Actor>().formers[0].message(&[0; 4]).is_err());
 }
+
+#[crate::actor(name = "shop.cart")]
+pub mod plain {
+    pub enum Status {
+        Open,
+        Held,
+    }
+    pub struct Item {
+        pub qty: u32,
+    }
+    pub struct State {
+        pub code: Option<i64>,
+        pub status: Status,
+        pub item: Item,
+        pub counts: [u8; 2],
+    }
+    pub enum Message {
+        Read,
+    }
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+}
+
+/// Each field of `plain` is a member of a union, or wider.
+#[crate::actor(name = "shop.cart")]
+pub mod united {
+    pub enum Status {
+        Open,
+        Held,
+    }
+    pub enum Any {
+        Text { value: Text<4> },
+        Int { value: i64 },
+        Status { value: Status },
+        Item { count: u32 },
+    }
+    pub struct State {
+        pub code: Option<Any>,
+        pub status: Any,
+        pub item: Any,
+        pub counts: [u16; 2],
+    }
+    pub enum Message {
+        Read,
+    }
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+}
+
+#[test]
+fn a_value_becomes_a_member_of_a_union_and_returns() {
+    let plain = |code, counts| json!({"code": code, "status": "Held", "item": {"qty": 2}, "counts": counts});
+    let united = |code, counts| json!({"code": code, "status": {"Status": {"value": "Held"}}, "item": {"Item": {"count": 2}}, "counts": counts});
+    let (five, text) = (json!({"Int": {"value": 5}}), json!({"Text": {"value": "5"}}));
+    let mut cluster = Deployed::new(of::<plain::Actor>());
+    cluster.deploy(of::<united::Actor>(), "item.qty=count").unwrap();
+    assert_eq!(cluster.state(&plain::Actor::schema(), plain(Some(5), [1, 2])), Some(united(&five, [1, 2])));
+
+    cluster.deploy(of::<plain::Actor>(), "item.Item.count=qty code counts").unwrap();
+    let then = &united::Actor::schema();
+    assert_eq!(cluster.state(then, united(&five, [1, 2])), Some(plain(Some(5), [1, 2])));
+    assert_eq!(cluster.state(then, united(&text, [256, 2])), Some(plain(None, [0, 2])));
+    let mut other = united(&five, [1, 2]);
+    other["status"] = five.clone();
+    assert_eq!(cluster.state(then, other), None);
+
+    cluster.deploy(of::<united::Actor>(), "item.qty=count").unwrap();
+    let mut last = of::<united::Actor>();
+    let Type::Enum(reply) = &mut last.schema.reply else { panic!("a reply is an enum") };
+    reply.name = "Other".into();
+    cluster.deploy(last, "").unwrap();
+    assert_eq!(cluster.state(&plain::Actor::schema(), plain(Some(5), [1, 2])), Some(united(&five, [1, 2])));
+}

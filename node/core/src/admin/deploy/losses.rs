@@ -60,7 +60,10 @@ fn explain(name: &str, changes: &[Change], misfits: Option<&Misfits>) -> String 
         _ => {
             let lost: Vec<String> = losses.iter().map(ToString::to_string).collect();
             let remedy = remedy(name, changes).unwrap_or_default();
-            format!("{has_actors}, and the revision {}.{affected} {remedy}", lost.join(" and "))
+            let needs_default = losses.iter().any(|loss| loss.effect == Effect::Required);
+            let or_default =
+                if needs_default { " Give a new field a constant default, or make it optional." } else { "" };
+            format!("{has_actors}, and the revision {}.{affected}{or_default} {remedy}", lost.join(" and "))
         }
     }
 }
