@@ -1,7 +1,7 @@
 //! Relates the layouts of Python classes as release 0.3.0 and earlier translated them to those of later translations.
 //!
-//! Those releases stored an attribute with a default as an `Option` that was `None` until the actor's first message. Their variants
-//! for results and for the members of unions had capacities in their names, as in `ListText64UpTo41`.
+//! An early translation stored an attribute with a default as an `Option` that was `None` until the actor's first message. Its
+//! variants for results and for the members of unions had capacities in their names, as in `ListText64UpTo41`.
 
 use super::carry::DROPPED;
 use super::{Field, Type, Variant};
@@ -9,6 +9,9 @@ use super::{Field, Type, Variant};
 const HEADER: &str = "// Translated from Python";
 /// Later translations have this line.
 const EDITION: &str = "//@ translation ";
+/// A name with a capacity began with one of these.
+const SIZED: [&str; 10] =
+    ["Text", "List", "Tuple", "Deque", "Set", "Frozenset", "Dict", "Defaultdict", "Counter", "Ordereddict"];
 /// An inferred dict was named `Dict` and this many hexadecimal digits.
 const HASH_DIGITS: usize = 8;
 
@@ -25,8 +28,9 @@ pub fn is_later(text: &str) -> bool {
 /// Returns whether a variant of an early translation may be the one that has the name `later`.
 pub fn may_succeed(early: &str, later: &str) -> bool {
     let (bare, has_dict) = without_layout(early);
-    early.contains(|c: char| c.is_ascii_digit()) && bare == without_layout(later).0
-        || (has_dict || early.contains("Deque") && !early.contains("UpTo")) && later.ends_with("Result")
+    let has_own_reply = has_dict || early.contains("Deque") && !early.contains("UpTo");
+    let is_generated = SIZED.iter().any(|kind| early.starts_with(kind)) && bare != early;
+    is_generated && (bare == without_layout(later).0 || has_own_reply && later.ends_with("Result"))
 }
 
 /// Removes the capacities and hashes from a name. Also returns whether it had a hash.
@@ -45,6 +49,8 @@ fn without_layout(name: &str) -> (String, bool) {
 
 /// Finds the variant that has taken the place of one with a capacity in its name. One with the same types is preferred.
 pub(super) fn successor(early: &Variant, among: &[Variant]) -> Option<usize> {
+    // The member of an enum has no fields, and keeps its name.
+    early.fields.first()?;
     let pairs = |later: &'_ Variant, is_same: fn(&Field, &Field) -> bool| {
         early.fields.len() == later.fields.len() && early.fields.iter().zip(&later.fields).all(|(a, b)| is_same(a, b))
     };
@@ -81,7 +87,9 @@ mod tests {
         ] {
             assert!(may_succeed(early, later), "{early}");
         }
-        for (early, later) in [("SetInt64", "ListInt"), ("DictText64Int16", "LinesResult"), ("Text", "Text2")] {
+        for (early, later) in
+            [("SetInt64", "ListInt"), ("DictText64Int16", "LinesResult"), ("Text", "Text2"), ("Point2", "Point3")]
+        {
             assert!(!may_succeed(early, later), "{early}");
         }
     }

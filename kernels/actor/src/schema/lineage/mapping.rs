@@ -225,8 +225,8 @@ impl<'a> Rules<'a> {
         let kept = target.filter(|target| self.map_type(&mut field.ty, &target.ty, &place, &mut inner));
         let change = |effect| place.change(Some(&field.ty), effect);
         let may_drop = self.drops.contains(&place.declaration);
-        let loses_fields = kept.is_none() || inner.iter().any(|change| change.is_loss() && change.ty.is_some());
-        if may_drop && loses_fields {
+        let loses_fields = within.part != Part::State && inner.iter().any(|it| it.is_loss() && it.ty.is_some());
+        if may_drop && (kept.is_none() || loses_fields) {
             changes.push(change(Effect::Dropped));
             changes.extend(target.map(|to| within.member(&to.name).change(Some(&to.ty), Effect::Added)));
             self.used_drops.insert(place.declaration);

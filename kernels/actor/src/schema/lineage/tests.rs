@@ -469,6 +469,22 @@ fn a_drop_discards_only_the_values_that_do_not_fit_also_after_later_deploys() {
     }
 }
 
+#[test]
+fn a_drop_spares_the_variants_that_lose_no_field() {
+    let mut without = of::<united::Actor>();
+    let Type::Struct(state) = &mut without.schema.state else { panic!("a state is a struct") };
+    let Type::Enum(status) = &mut state.fields[1].ty else { panic!("a union is an enum") };
+    status.variants[3].fields.clear();
+    let mut cluster = Deployed::new(of::<united::Actor>());
+    cluster.deploy(without, "status").unwrap();
+    let converted = |status: Value| {
+        let state = json!({"status": status, "item": {"Int": {"value": 0}}, "counts": [0, 0]});
+        cluster.state(&united::Actor::schema(), state).unwrap()["status"].clone()
+    };
+    assert_eq!(converted(json!({"Int": {"value": 5}})), json!({"Int": {"value": 5}}));
+    assert_eq!(converted(json!({"Item": {"count": 5}})), json!({"Text": {"value": ""}}));
+}
+
 #[crate::actor(name = "shop.cart")]
 pub mod translated_early {
     pub enum IntOrText8 {
