@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 /// The parts of the world that draw numbers.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::StreamAppendError;
 use ringhold_storage::raft_log;
 use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, timeout};
@@ -166,13 +166,13 @@ impl Control {
                 self.0.consensus.leading().announce(&request.vote);
                 let response = self.0.confirmed.append(&self.0.consensus, &self.0.timing, request).await?;
                 match response {
-                    AppendEntriesResponse::HigherVote(_) => hearing.refuses(),
+                    Err(StreamAppendError::HigherVote(_)) => hearing.refuses(),
                     _ => self.0.consensus.leading().heard(),
                 }
                 Answer::Append(response)
             }
             Rpc::Vote(request) => {
-                let handed_over = request.leadership_transfer;
+                let handed_over = request.leadership_transfer_from.is_some();
                 let mut response = raft.vote(request).await.map_err(|e| e.to_string())?;
                 // Raft has processed the vote, so this voter acknowledges no further messages from the previous leader.
                 response.vote_granted &= handed_over || self.0.lease_manager.may_elect();

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -37,7 +37,7 @@ impl Confirmed {
         consensus: &Consensus,
         timing: &Timing,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<Types>, String> {
+    ) -> Result<StreamAppendResult<Types>, String> {
         let (vote, is_heartbeat) = (request.vote, request.entries.is_empty());
         let last = request.entries.last().map(|entry| entry.log_id()).or(request.prev_log_id);
         let without_raft = async {
@@ -51,10 +51,10 @@ impl Confirmed {
         let raft = consensus.raft();
         let response = tokio::select! {
             biased;
-            response = raft.append_entries(request) => response.map_err(|e| e.to_string())?,
-            () = without_raft, if is_heartbeat => return Ok(AppendEntriesResponse::Success),
+            response = raft.append_entries(request) => response.map_err(|e| e.to_string())?.map_err(Into::into),
+            () = without_raft, if is_heartbeat => return Ok(Ok(last)),
         };
-        if matches!(response, AppendEntriesResponse::Success) {
+        if response.is_ok() {
             let mut confirmed = self.0.lock();
             let before = confirmed.filter(|(of, _)| *of == vote).and_then(|(_, before)| before);
             *confirmed = Some((vote, last.max(before)));
@@ -108,7 +108,7 @@ async fn send(consensus: &Consensus, links: &Links, timing: &Timing, vote: Vote,
     let request = Request::Raft { to, log: peer.log, rpc: Rpc::Append(heartbeat) };
     let sent = Instant::now();
     let answer = links.ask(to, &peer.address, &request, timing.election_max).await;
-    if let Ok(Answer::Append(AppendEntriesResponse::Success)) = answer {
+    if let Ok(Answer::Append(Ok(_))) = answer {
         consensus.leading().acknowledged(vote, to, sent);
     }
 }

@@ -9,12 +9,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::alias::SnapshotOf;
-use openraft::entry::RaftEntry;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -130,7 +129,7 @@ pub(super) struct Piece {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Answer {
-    Append(AppendEntriesResponse<Types>),
+    Append(StreamAppendResult<Types>),
     Vote(VoteResponse<Types>),
     /// The piece was accepted, and more are to come. Or the sender has rejoined, and the log is to come.
     More,
@@ -407,19 +406,17 @@ impl RaftNetworkV2<Types> for Link {
         &mut self,
         mut request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         // A heartbeat acknowledgement is useless after the election timeout. Entries need longer, because the follower
         // waits for its disk.
         let timing = self.links.0.timing;
         let within =
             if request.entries.is_empty() { timing.election_max } else { timing.append.max(option.hard_ttl()) };
         let (fitting, bytes) = self.links.fitting(&request, self.links.room(self.number))?;
-        let cut = fitting < request.entries.len();
+        // The follower acknowledges the last entry that it gets, and Raft sends the rest later.
         request.entries.truncate(fitting);
-        let last = request.entries.last().map(|entry| entry.log_id());
         match self.bring(Rpc::Append(request), bytes, within).await? {
-            Answer::Append(AppendEntriesResponse::Success) if cut => Ok(AppendEntriesResponse::PartialSuccess(last)),
-            Answer::Append(response) => Ok(response),
+            Answer::Append(response) => Ok(response.map_err(Into::into)),
             _ => Err(unexpected()),
         }
     }
@@ -429,7 +426,7 @@ impl RaftNetworkV2<Types> for Link {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        if request.leadership_transfer {
+        if request.leadership_transfer_from.is_some() {
             self.links.0.handed_over.store(request.vote.leader_id.term, SeqCst);
         }
         match self.ask(Rpc::Vote(request), REQUEST_TIMEOUT).await? {

@@ -191,7 +191,7 @@ impl Consensus {
             let membership = metrics.membership_config.membership();
             Members {
                 voters: membership.voter_ids().collect(),
-                learners: membership.learner_ids().collect(),
+                learners: membership.non_write_voter_ids().collect(),
                 addresses: membership.nodes().map(|(number, peer)| (*number, peer.address.clone())).collect(),
                 changing: membership.get_joint_config().len() > 1,
             }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use ringhold_cluster::control::{Calls, Control, Error, Options, Timing};
 use ringhold_cluster::jobs::Jobs;
 use ringhold_cluster::state::{Cluster, Command, Member, Outcome, Refused, State, sample};

@@ -177,16 +177,22 @@ pub async fn joined<T>(task: JoinHandle<T>) -> T {
     }
 }
 
+/// Returns ring's cryptography, with all its cipher suites.
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but certificates, tokens and S3 use it too")]
+pub fn default_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// Returns ring's cryptography, with TLS 1.3's cipher suites ordered by their speed on processors with AES instructions.
 pub fn provider() -> CryptoProvider {
-    use rustls::crypto::ring::{self, cipher_suite};
+    use rustls::crypto::ring::cipher_suite;
     CryptoProvider {
         cipher_suites: vec![
             cipher_suite::TLS13_AES_128_GCM_SHA256,
             cipher_suite::TLS13_AES_256_GCM_SHA384,
             cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
         ],
-        ..ring::default_provider()
+        ..default_provider()
     }
 }
 

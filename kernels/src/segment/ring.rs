@@ -276,7 +276,7 @@ impl<M: Memory> Inbox<M> {
         let before = self
             .credits
             .0
-            .fetch_update(Ordering::Acquire, Ordering::Relaxed, |free| (free > 0).then(|| free - free.min(wanted)));
+            .try_update(Ordering::Acquire, Ordering::Relaxed, |free| (free > 0).then(|| free - free.min(wanted)));
         before.map_or(0, |free| free.min(wanted))
     }
 }

@@ -39,7 +39,7 @@ impl HttpsFiles {
         }
         let key = PrivateKeyDer::from_pem_slice(&key)
             .map_err(|_| format!("{key_file} contains no unencrypted private key in PEM form"))?;
-        let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(ringhold_wire::network::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("the provider has TLS 1.3")
             .with_no_client_auth()

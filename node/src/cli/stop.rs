@@ -52,7 +52,7 @@ impl Stop {
             return outcome;
         }
         if let Err(failure) = &outcome {
-            output.failure(failure);
+            let _ = output.failure(failure);
         }
         die_of(stop.signal.load(SeqCst))
     }
@@ -80,7 +80,7 @@ impl Stop {
                 // The lock keeps the work from beginning while the process exits.
                 let has_begun = has_begun.lock().unwrap_or_else(PoisonError::into_inner);
                 if !*has_begun {
-                    output.failure(&interrupted().and("Nothing was changed"));
+                    let _ = output.failure(&interrupted().and("Nothing was changed"));
                     if dies {
                         die_of(number);
                     }

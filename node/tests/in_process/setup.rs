@@ -193,7 +193,7 @@ impl Blocks for Disk {
     }
 
     fn put(&self, key: &[u8], value: &[u8]) -> Result<(), blocks::Error> {
-        let room = self.room.fetch_update(SeqCst, SeqCst, |room| room.checked_sub(1));
+        let room = self.room.try_update(SeqCst, SeqCst, |room| room.checked_sub(1));
         if room.is_err() {
             self.refused.fetch_add(1, SeqCst);
             return Err(blocks::Error::DiskFull("the test's".into()));

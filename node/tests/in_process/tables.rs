@@ -113,7 +113,7 @@ async fn a_table_is_of_one_moment_while_actors_change_and_shards_move() {
     let writing = tokio::spawn({
         let (client, answered) = (client.clone(), answered.clone());
         async move {
-            for number in 0.. {
+            for number in 0..u64::MAX {
                 set(&client, number % METERS, (number / METERS + 1) as i64).await;
                 answered.store(number + 1, SeqCst);
             }

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use ringhold_actor::trial::skipped;
 
 use super::reopening::drop_page_cache;

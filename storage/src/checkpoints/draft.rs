@@ -378,7 +378,7 @@ impl Store {
             // After a restart, the log record of a failed commit would take precedence over this checkpoint.
             let may_have_newer = self.log(&manifest.device).writer().may_have(manifest.epoch);
             if may_have_newer {
-                self.forget_logged(&manifest.device, &[manifest.epoch..=u64::MAX])?;
+                self.forget_logged(&manifest.device, std::slice::from_ref(&(manifest.epoch..=u64::MAX)))?;
             }
             // Treat the commit as failed until it has succeeded.
             hold(&self.catalog).set_failed(&manifest.device, manifest.epoch, true);
@@ -392,7 +392,7 @@ impl Store {
         hold(&self.catalog).commit(manifest, over);
         if let Placement::Alone = place {
             // If a power failure prevents this, the old increments show up as damaged, because their base is gone.
-            self.forget_logged(&manifest.device, &[0..=u64::MAX])?;
+            self.forget_logged(&manifest.device, std::slice::from_ref(&(0..=u64::MAX)))?;
         }
         Ok(())
     }

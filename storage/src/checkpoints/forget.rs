@@ -54,7 +54,7 @@ impl Store {
         // The log may also contain records that are not in the catalog: failed commits, and increments that snapshots
         // have replaced.
         let first = epoch.map_or(0, |epoch| epoch.saturating_add(1));
-        self.forget_logged(device, &[first..=u64::MAX])?;
+        self.forget_logged(device, std::slice::from_ref(&(first..=u64::MAX)))?;
         if epoch.is_none() {
             hold(&self.catalog).remove_device(device);
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::message::{Header, Kind};
 use ringhold_kernels::checkpoint::{self, Cut, Record};

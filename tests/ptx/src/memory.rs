@@ -421,10 +421,10 @@ pub unsafe fn change(at: u64, bytes: u64, f: impl Fn(u64) -> u64) -> u64 {
     unsafe {
         match bytes {
             4 => (*pointer::<AtomicU32>(to))
-                .fetch_update(SeqCst, SeqCst, |old| Some(f(old.into()) as u32))
+                .try_update(SeqCst, SeqCst, |old| Some(f(old.into()) as u32))
                 .unwrap_or_default()
                 .into(),
-            _ => (*pointer::<AtomicU64>(to)).fetch_update(SeqCst, SeqCst, |old| Some(f(old))).unwrap_or_default(),
+            _ => (*pointer::<AtomicU64>(to)).try_update(SeqCst, SeqCst, |old| Some(f(old))).unwrap_or_default(),
         }
     }
 }

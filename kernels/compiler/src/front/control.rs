@@ -158,8 +158,12 @@ impl Checker<'_, '_> {
             self.diverges = before;
             arms.push(self.scoped(|this| {
                 let mut bindings = Bindings::of(&subject);
-                let pattern = this.pattern(&arm.pat, &subject.ty, &mut bindings);
-                let guard = arm.guard.as_ref().map(|(_, guard)| this.expect(guard, &Type::Bool));
+                let (pattern, guard) = match &arm.pat {
+                    syn::Pat::Guard(guarded) => (&*guarded.pat, Some(&guarded.guard)),
+                    pattern => (pattern, None),
+                };
+                let pattern = this.pattern(pattern, &subject.ty, &mut bindings);
+                let guard = guard.map(|guard| this.expect(guard, &Type::Bool));
                 this.diverges = before;
                 let body = this.expr(&arm.body, hint_of(&join));
                 this.join_otherwise(&mut join, &body, &arm.body);

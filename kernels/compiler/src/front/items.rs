@@ -166,13 +166,13 @@ fn enumeration<'a>(item: &'a ItemEnum, declared: &mut Declared<'a>, errors: &Err
 
 fn function<'a>(item: &'a ItemFn, declared: &mut Declared<'a>, errors: &Errors) {
     plain_signature(&item.sig, declared, errors);
-    let ItemFn { attrs, vis, sig, block } = item;
+    let ItemFn { attrs, vis, sig, block, .. } = item;
     declared.functions.push(FunctionItem { owner: None, vis, shared: false, attrs, sig, block });
 }
 
 fn implementation<'a>(item: &'a ItemImpl, declared: &mut Declared<'a>, errors: &Errors) {
     no_generics(&item.generics, declared, errors);
-    if let Some((_, path, _)) = &item.trait_ {
+    if let Some((path, _)) = &item.trait_ {
         errors.at(path, "trait implementations are not supported: write `impl Type { .. }` with the methods in it");
         return;
     }
@@ -285,8 +285,10 @@ fn plain_signature(sig: &Signature, declared: &mut Declared, errors: &Errors) {
         errors
             .at(word, "`async` is not supported: remove it, send a message, and handle the answer as another message");
     }
-    if let Some(word) = &sig.unsafety {
-        errors.at(word, "`unsafe` is not supported: remove it");
+    match &sig.safety {
+        syn::Safety::Unsafe(word) => errors.at(word, "`unsafe` is not supported: remove it"),
+        syn::Safety::Safe(word) => errors.at(word, "`safe` is not supported: remove it"),
+        syn::Safety::Default => {}
     }
     if let Some(word) = &sig.abi {
         errors.at(word, "`extern` functions are not supported: remove `extern`");

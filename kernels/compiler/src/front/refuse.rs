@@ -37,6 +37,9 @@ impl<'s> Visit<'s> for Attributes<'_> {
         for attr in field.attrs.iter().filter(|attr| !attr.path().is_ident("default")) {
             self.visit_attribute(attr);
         }
+        if let Some((_, value)) = &field.default {
+            self.errors.at(value, format!("write the default before the field: `#[default({})]`", sketch(value)));
+        }
         self.visit_type(&field.ty);
     }
 
@@ -164,7 +167,7 @@ pub fn type_form(ty: &syn::Type) -> &'static str {
         syn::Type::Slice(_) => "slices are not supported: write a fixed array such as `[u32; 16]`",
         syn::Type::Tuple(_) => "`()` is not supported as a value here: remove it",
         syn::Type::Ptr(_) => "raw pointers are not supported: store the value itself, or an `ActorId`",
-        syn::Type::BareFn(_) => "function types are not supported: write an enum and a `match`",
+        syn::Type::FnPtr(_) => "function types are not supported: write an enum and a `match`",
         syn::Type::ImplTrait(_) | syn::Type::TraitObject(_) => "traits are not supported: write the type itself",
         syn::Type::Never(_) => "the type `!` is not supported: remove the return type",
         syn::Type::Infer(_) => "`_` is not supported in a type: write the full type, or remove the annotation",
@@ -222,7 +225,7 @@ pub fn expression(e: &Expr, errors: &Errors) {
 }
 
 fn closure_head(e: &syn::ExprClosure) -> TokenStream {
-    let (open, inputs, close) = (&e.or1_token, &e.inputs, &e.or2_token);
+    let (open, inputs, close) = (&e.inputs_begin, &e.inputs, &e.inputs_end);
     quote::quote!(#open #inputs #close)
 }
 

@@ -182,9 +182,9 @@ pub fn used(known: TokenStream) -> Vec<Used> {
             _ => None,
         })
         .collect();
-    let pairs = groups.chunks_exact(2).map(|pair| Used {
-        path: syn::parse2(pair[0].stream()).expect("a path was asked for"),
-        module: (pair[1].delimiter() == Delimiter::Brace).then(|| pair[1].stream()),
+    let pairs = groups.as_chunks().0.iter().map(|[path, module]| Used {
+        path: syn::parse2(path.stream()).expect("a path was asked for"),
+        module: (module.delimiter() == Delimiter::Brace).then(|| module.stream()),
     });
     pairs.collect()
 }

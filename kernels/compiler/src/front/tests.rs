@@ -278,6 +278,7 @@ fn a_default_must_be_a_constant_that_fits_its_field() {
         (quote!(#[default("long")] pub a: Text<3>), "3"),
         (quote!(#[default(one())] pub a: u8), "constant"),
         (quote!(#[default = 1] pub a: u8), "in parentheses"),
+        (quote!(pub a: u8 = 1), "`#[default(1)]`"),
         (quote!(#[default(1)] #[default(1)] pub a: u8), "two defaults"),
         (quote!(#[default([1, 2, 3])] pub a: Ring<u8, 2>), "more than 2 entries"),
         (quote!(#[default([1, 1])] pub a: Set<u8, 2>), "twice"),

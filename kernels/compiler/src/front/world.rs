@@ -468,24 +468,25 @@ impl<'a> World<'a> {
     }
 
     fn receiver(&self, receiver: &syn::Receiver, owner: Option<Named>) -> Parameter {
-        if receiver.colon_token.is_some() {
-            self.errors.at(receiver, "unsupported receiver: write `self`, `&self` or `&mut self`");
-        }
-        if let Some((_, Some(lifetime))) = &receiver.reference {
-            self.errors.at(lifetime, "lifetimes are not supported: write `&self` or `&mut self`");
-        }
+        let pass = match &receiver.kind {
+            syn::ReceiverKind::Value => Pass::Value,
+            syn::ReceiverKind::Reference(_, lifetime, mutability) => {
+                if let Some(lifetime) = lifetime {
+                    self.errors.at(lifetime, "lifetimes are not supported: write `&self` or `&mut self`");
+                }
+                if mutability.is_some() { Pass::RefMut } else { Pass::Ref }
+            }
+            _ => {
+                self.errors.at(receiver, "unsupported receiver: write `self`, `&self` or `&mut self`");
+                Pass::Value
+            }
+        };
         if owner.is_none() {
             self.errors.at(receiver, "`self` is only available in an `impl` block: name the parameter and its type");
         }
-        let by_reference = receiver.reference.is_some();
-        let pass = match (by_reference, receiver.mutability.is_some()) {
-            (false, _) => Pass::Value,
-            (true, false) => Pass::Ref,
-            (true, true) => Pass::RefMut,
-        };
         Parameter {
             ident: Ident::new("self", receiver.self_token.span),
-            mutable: !by_reference && receiver.mutability.is_some(),
+            mutable: receiver.mutability.is_some(),
             pass,
             kind: ParamKind::Plain,
             ty: owner.map_or(Type::Error, Type::from),

@@ -71,7 +71,7 @@ fn former(former: &Former) -> TokenStream {
 
 fn is_default_of_state(item: &syn::ItemImpl) -> bool {
     let is = |path: &syn::Path, name: &str| path.segments.last().is_some_and(|last| last.ident == name);
-    item.trait_.as_ref().is_some_and(|(_, path, _)| is(path, "Default"))
+    item.trait_.as_ref().is_some_and(|(path, _)| is(path, "Default"))
         && matches!(&*item.self_ty, syn::Type::Path(of) if is(&of.path, "State"))
 }
 

@@ -7,7 +7,7 @@ use cranelift_codegen::control::ControlPlane;
 use cranelift_codegen::ir::{ExternalName, Function, LibCall};
 use cranelift_codegen::isa::OwnedTargetIsa;
 use cranelift_codegen::settings::{self, Configurable};
-use cranelift_codegen::{CodegenError, Context, FinalizedRelocTarget};
+use cranelift_codegen::{CodegenError, Context, RelocTarget};
 use cranelift_frontend::FunctionBuilderContext;
 use ringhold_actor::untyped::Service;
 
@@ -132,14 +132,14 @@ impl<'m> Unit<'m> {
                 CodegenError::Verifier(errors) => panic!("invalid code was generated: {errors}"),
                 other => other,
             })?;
-        assert!(compiled.buffer.alignment as usize <= ALIGNMENT);
+        assert!(compiled.buffer.min_alignment as usize <= ALIGNMENT);
         let offset = append(&mut self.bytes, compiled.code_buffer());
         let mut relocations = Vec::new();
         for relocation in compiled.buffer.relocs() {
             assert_eq!(relocation.kind, Reloc::Abs8, "no symbol is declared as near");
             let symbol = match &relocation.target {
-                FinalizedRelocTarget::ExternalName(ExternalName::User(name)) => symbols[names[*name].index as usize],
-                FinalizedRelocTarget::ExternalName(ExternalName::LibCall(call)) => Symbol::Service(service_for(*call)),
+                RelocTarget::ExternalName(ExternalName::User(name)) => symbols[names[*name].index as usize],
+                RelocTarget::ExternalName(ExternalName::LibCall(call)) => Symbol::Service(service_for(*call)),
                 other => unreachable!("the code refers to {other:?}"),
             };
             let at = offset + relocation.offset as usize;

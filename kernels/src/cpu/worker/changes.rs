@@ -207,7 +207,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use rand_chacha::ChaCha8Rng;
-    use rand_core::{RngCore, SeedableRng};
+    use rand_core::{Rng, SeedableRng};
 
     use super::*;
     use crate::checkpoint::Record;

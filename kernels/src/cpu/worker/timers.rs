@@ -184,7 +184,7 @@ fn is_held(segment: &Segment, registry: &Registry, due: &Due) -> bool {
 #[cfg(test)]
 mod tests {
     use rand_chacha::ChaCha8Rng;
-    use rand_core::{RngCore, SeedableRng};
+    use rand_core::{Rng, SeedableRng};
     use ringhold_actor::hlc::Hlc;
     use ringhold_actor::message::Kind;
 

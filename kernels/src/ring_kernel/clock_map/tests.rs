@@ -1,7 +1,7 @@
 //! Tests of the clock map against simulated clocks.
 
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 use super::*;
 

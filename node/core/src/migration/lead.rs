@@ -234,7 +234,7 @@ impl Move<'_> {
         let (mut switch, carried) = Switch::leaving(parked, self.shards.clone(), adoption);
         // Wait for both, even if one fails, so that nothing of a cancelled move is still in flight.
         let (cut, carried) = tokio::join!(biased; self.cut(&self.source, &mut switch), self.carry(adoption, carried));
-        self.left = Some(switch.left).filter(|_| switch.done);
+        self.left = switch.done.then_some(switch.left);
         if self.left.is_none() {
             return Err(cut.err().unwrap_or(Error::NotRunning(self.source.name.clone())));
         }

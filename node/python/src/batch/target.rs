@@ -294,5 +294,5 @@ fn flaw(cell: Cell<'_>, why: &str) -> Written {
         Cell::Refused(description, _) => description.into(),
         Cell::Broken => "a value that points outside of its array".into(),
     };
-    Err(Box::new(Flaw { within: Vec::new(), found, hint: Some(why.into()).filter(|_| !why.is_empty()) }))
+    Err(Box::new(Flaw { within: Vec::new(), found, hint: (!why.is_empty()).then(|| why.into()) }))
 }

@@ -84,5 +84,11 @@ pub fn exact_decimal(value: &Bound<'_, PyAny>) -> PyResult<Result<Decimal, Strin
 /// Converts the bytes of an array of decimals.
 #[pyfunction]
 pub fn decimals<'py>(py: Python<'py>, bytes: &[u8]) -> PyResult<Vec<Bound<'py, PyAny>>> {
-    bytes.chunks_exact(Decimal::SIZE).filter_map(Decimal::from_bytes).map(|value| decimal(py, value)).collect()
+    bytes
+        .as_chunks::<{ Decimal::SIZE }>()
+        .0
+        .iter()
+        .filter_map(|bytes| Decimal::from_bytes(bytes))
+        .map(|value| decimal(py, value))
+        .collect()
 }

@@ -136,9 +136,10 @@ async fn report_delay(client: &Client) -> Infallible {
         sleep(DELAY_POLL_INTERVAL).await;
         if let Some(cause) = client.cause_of_delay() {
             note(&cause);
-            return std::future::pending().await;
+            break;
         }
     }
+    std::future::pending().await
 }
 
 /// Sends the messages, and waits until they are durable and handled. A failure reports how far the load got, because without a

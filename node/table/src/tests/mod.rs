@@ -13,7 +13,7 @@ mod times;
 use std::sync::Arc;
 
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use ringhold_actor::id::Key;
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::plain::Plain;

@@ -113,8 +113,8 @@ fn a_batch_of_another_node_is_refused_or_read_alike_by_both_readers() {
         let mut lane = Outbound::default();
         for number in 1..7 {
             let (header, payload) = message(Kind::Tell, number);
-            let numbered = Some(Numbered { from: 1, to: 2, number }).filter(|_| has_envelopes && number != 3);
-            let trace = Some(TraceContext { trace: 9, span: 9 }).filter(|_| has_envelopes && number == 4);
+            let numbered = (has_envelopes && number != 3).then_some(Numbered { from: 1, to: 2, number });
+            let trace = (has_envelopes && number == 4).then_some(TraceContext { trace: 9, span: 9 });
             let header = if trace.is_some() { header.traced(1) } else { header };
             lane.push(Envelope { hops: 0, numbered, trace }, &header, &payload);
         }

@@ -33,7 +33,7 @@ async fn a_replica_comes_in_though_checkpoints_are_made_faster_than_it_takes_the
     let teller = tokio::spawn({
         let client = client.clone();
         async move {
-            for number in 0.. {
+            for number in 0..u32::MAX {
                 client.tell(Key(7), tally::Message::Put { number }).await.unwrap();
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }

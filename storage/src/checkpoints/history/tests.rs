@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use ringhold_actor::id::ActorId;
 use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::checkpoint::{self, Cut};

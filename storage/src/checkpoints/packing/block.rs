@@ -185,7 +185,7 @@ fn read_column(from: &mut Reader<'_>, words: &mut [Word], columns: usize, column
 #[cfg(test)]
 mod tests {
     use rand_chacha::ChaCha8Rng;
-    use rand_core::{RngCore, SeedableRng};
+    use rand_core::{Rng, SeedableRng};
     use ringhold_actor::id::{ActorId, Key, TypeId};
 
     use super::*;

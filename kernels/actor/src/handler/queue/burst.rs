@@ -203,7 +203,7 @@ mod tests {
     use std::collections::VecDeque;
 
     use rand_chacha::ChaCha8Rng;
-    use rand_core::{RngCore, SeedableRng};
+    use rand_core::{Rng, SeedableRng};
 
     use super::*;
     use crate::message::Kind;
@@ -297,7 +297,10 @@ mod tests {
                     leaders += u32::from(front.has_followers());
                     for places in 0..10 {
                         let key = front.receiver_ahead(places);
-                        assert!(key.is_none_or(|key| key == pair.plain[places].0.to().key), "seed {seed}");
+                        assert!(
+                            key.is_none_or(|key| Some(key) == pair.plain.get(places).map(|it| it.0.to().key)),
+                            "seed {seed}"
+                        );
                     }
                     let second = pair.queue.second(&front).map(|at| without_lap(unsafe { at.as_ref() }));
                     assert!(second.is_none_or(|second| second == pair.plain[1].0), "seed {seed}");

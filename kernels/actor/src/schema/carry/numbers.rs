@@ -66,7 +66,7 @@ fn of_float(value: f64, to: &Type, may_round: bool) -> Option<Vec<u8>> {
             (is_same || may_round && narrow.is_finite()).then(|| narrow.to_bytes())
         }
         // The cast saturates beyond every integer type.
-        _ => of_integer(Some(value as i128).filter(|_| value.fract() == 0.0)?, to),
+        _ => of_integer((value.fract() == 0.0).then_some(value as i128)?, to),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rand_chacha::ChaCha8Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 use ringhold_actor::actor::Actor as _;
 use ringhold_actor::id::{Key, TypeId};
 use ringhold_actor::outbox::Owners;

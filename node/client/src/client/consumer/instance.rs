@@ -69,7 +69,7 @@ impl Instance {
 
     /// Keeps the client's routes current.
     pub async fn watch_owners(self: Arc<Instance>) {
-        for round in 0.. {
+        for round in 0..usize::MAX {
             sleep(OWNERS_INTERVAL).await;
             link::poll_owners(self.client.shared(), round).await;
         }

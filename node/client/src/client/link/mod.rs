@@ -244,7 +244,7 @@ enum Stop {
     /// The client is closing, and this link has finished its work or was lost before.
     Closed(Option<Lost>),
     /// The client cannot continue.
-    Failed(Error, Lost),
+    Failed(Box<Error>, Lost),
     /// Another link has ended the client.
     Over,
 }
@@ -254,7 +254,7 @@ pub(super) fn drive(shared: Arc<Shared>, link: Arc<Link>, first: Option<Session>
     Box::pin(async move {
         let (failed, lost) = match keep(&shared, &link, first).await {
             Stop::Over => return,
-            Stop::Failed(error, lost) => (error, lost),
+            Stop::Failed(error, lost) => (*error, lost),
             Stop::Closed(lost) => {
                 if !close(&shared, &link, lost.as_ref()) {
                     return;
@@ -303,7 +303,7 @@ async fn keep(shared: &Arc<Shared>, link: &Arc<Link>, first: Option<Session>) ->
         };
         match ended {
             SessionEnd::Over => return Stop::Over,
-            SessionEnd::Fenced => return Stop::Failed(Error::Failed(fenced()), Lost::Here),
+            SessionEnd::Fenced => return Stop::Failed(Error::Failed(fenced()).into(), Lost::Here),
             SessionEnd::Done if finish(shared, link, generation) => return Stop::Closed(None),
             SessionEnd::Done | SessionEnd::Restart => {}
             SessionEnd::Moved if moves > 1 => pause = BACKOFF.after(moves, 0.0),
@@ -403,7 +403,7 @@ async fn reach(
             }
             lost => Error::Protocol { address, detail: lost.to_string() },
         };
-        return Err(Stop::Failed(error, lost.clone()));
+        return Err(Stop::Failed(error.into(), lost.clone()));
     }
     let started = Instant::now();
     let backoff = Backoff { first: pause.max(BACKOFF.first), ..BACKOFF };
@@ -433,7 +433,7 @@ async fn reach(
         };
         let none = match attempt {
             Ok(connected) if shared.is_producer.load(SeqCst) && !is_at_home(&lane, &connected.welcome) => {
-                return Err(Stop::Failed(refusal(Code::ProducerFenced, OTHER_CLUSTER), Lost::Here));
+                return Err(Stop::Failed(refusal(Code::ProducerFenced, OTHER_CLUSTER).into(), Lost::Here));
             }
             Ok(connected) => match join(shared, link, &connected, &lane, generation, lost) {
                 true => return Ok(Some(Session { connected, generation })),
@@ -448,7 +448,7 @@ async fn reach(
         let ConnectFailure { error, hopeless, .. } = none;
         let given_up = shared.options.reconnect_limit.is_some_and(|limit| started.elapsed() >= limit);
         if hopeless || given_up {
-            return Err(Stop::Failed(error, lost.cloned().unwrap_or(Lost::Here)));
+            return Err(Stop::Failed(error.into(), lost.cloned().unwrap_or(Lost::Here)));
         }
         tracing::debug!("connecting again after: {error}");
         link.state.lock().failed = Some(error.to_string());

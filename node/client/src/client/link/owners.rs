@@ -95,7 +95,7 @@ fn owes(shared: &Shared, link: &Link) -> bool {
 
 /// Polls for a newer table while the client is connecting to a node, because other nodes may own its shards by now.
 pub(super) async fn ask_while_connecting(shared: &Arc<Shared>, link: &Link) {
-    for round in 0.. {
+    for round in 0..usize::MAX {
         sleep(pause_after(round)).await;
         ask_others(shared, link, round, ASKED_AT_ONCE).await;
     }

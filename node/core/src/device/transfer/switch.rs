@@ -203,10 +203,10 @@ impl Carried {
     /// Returns the layouts of the actor types in a stored adoption, if they are recorded.
     pub fn layouts(&self) -> Option<Vec<(TypeId, u64)>> {
         let Record::Node { kind: ADOPTION, body } = checkpoint::records(&self.0).next()?.ok()? else { return None };
-        let read = |entry: &[u8]| {
+        let read = |entry: &[u8; 12]| {
             Some((TypeId(u32::from_le_bytes(*entry.first_chunk()?)), u64::from_le_bytes(*entry.last_chunk()?)))
         };
-        body.get(LAYOUTS_AT..).filter(|entries| !entries.is_empty())?.chunks_exact(12).map(read).collect()
+        body.get(LAYOUTS_AT..).filter(|entries| !entries.is_empty())?.as_chunks().0.iter().map(read).collect()
     }
 
     /// Rebases the times for another node, whose steady clock reads `now_us` and is unrelated to the source's. Each

@@ -394,7 +394,7 @@ mod tests {
         fn rest(&self, _: Duration) {}
 
         fn run(&self, job: Box<dyn FnOnce() + Send>) -> ringhold_wire::network::BoxFuture<'static, ()> {
-            let stuck = self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err();
+            let stuck = self.0.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err();
             Box::pin(async move { if stuck { std::future::pending().await } else { job() } })
         }
     }

@@ -121,7 +121,7 @@ fn tls(target: &Target) -> Result<rustls::ClientConfig, String> {
         Some(path) => _ = roots.add_parsable_certificates(certificates("authority", path)?),
         None => _ = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(ringhold_wire::network::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.map_err(|e| e.to_string())?.with_root_certificates(roots);
     let Some((certificate, key)) = &target.certificate else { return Ok(config.with_no_client_auth()) };

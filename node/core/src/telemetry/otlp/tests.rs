@@ -149,7 +149,7 @@ async fn a_collector_may_want_a_clients_certificate_and_gets_headers_and_gzip() 
 
     let mut roots = rustls::RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(ringhold_wire::network::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build().unwrap();
     let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let own: (Vec<CertificateDer>, PrivateKeyDer) =

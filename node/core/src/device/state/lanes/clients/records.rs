@@ -244,8 +244,8 @@ fn read_shards(body: &[u8]) -> Option<ShardSet> {
     match u16::from_le_bytes(*count) {
         MANY => Some(ShardSet::from_bytes(shards.first_chunk()?)),
         few => {
-            let numbers = shards.get(..2 * usize::from(few))?.chunks_exact(2);
-            let numbers = numbers.map(|number| usize::from(u16::from_le_bytes([number[0], number[1]])));
+            let numbers = shards.get(..2 * usize::from(few))?.as_chunks().0.iter();
+            let numbers = numbers.map(|number| usize::from(u16::from_le_bytes(*number)));
             numbers.map(|shard| (shard < SHARDS).then_some(shard)).collect()
         }
     }
