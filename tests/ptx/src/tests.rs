@@ -78,7 +78,15 @@ fn a_thread_that_goes_by_what_was_never_stored_is_found() {
         options(Pace::Host, 1),
     )
     .unwrap();
-    for last in uses {
+    let packed = |at: u32, shift: u32| {
+        format!(
+            "mov.b64 %rd4, {{%r0, %r2}}; cvt.u64.u32 %rd5, %r2; bfi.b64 %rd4, %rd5, %rd4, {at}, 8; {} cvt.u32.u64 %r3, %rd4; \
+             setp.eq.u32 %p1, %r3, 99; @%p1 ret;",
+            if shift == 0 { String::new() } else { format!("shr.u64 %rd4, %rd4, {shift};") }
+        )
+    };
+    run(1, &body(wrong, &packed(32, 0)), &mut [0; 64], options(Pace::Host, 1)).unwrap();
+    for last in [uses[0], uses[1], &packed(24, 0), &packed(32, 8)] {
         let fault = run(1, &body(wrong, last), &mut [0; 64], options(Pace::Host, 1)).unwrap_err();
         assert!(fault.why.contains("where nothing was stored"), "{fault}");
     }

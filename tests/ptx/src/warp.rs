@@ -10,6 +10,7 @@ mod ordering;
 mod strands;
 mod timing;
 
+use crate::alu::{Binary, Kind};
 use crate::counts::{Counts, Level};
 use crate::machine::{Calls, Fault, Pace, Random, now_ns};
 use crate::memory::{PendingStores, PrivateMemory, Shared};
@@ -40,6 +41,8 @@ pub struct Warp {
     /// For each register, the threads whose value comes from uninitialized memory, directly or indirectly. That is not
     /// a fault as long as nothing depends on the value, because compilers load speculatively.
     unknown: Vec<u32>,
+    /// The same for the lower 32 bits. A compiler may keep an enum's tag in one register with the padding after it.
+    unknown_low: Vec<u32>,
     /// Whether there has ever been such a value.
     has_unknown: bool,
     /// The threads whose last load read uninitialized memory.
@@ -156,6 +159,7 @@ impl Warp {
             live,
             registers: Vec::new(),
             unknown: Vec::new(),
+            unknown_low: Vec::new(),
             has_unknown: false,
             not_stored: 0,
             params: Vec::new(),
@@ -293,6 +297,7 @@ impl Warp {
         // Other strands may be in deeper calls, so their data must stay.
         self.registers.resize(self.registers.len().max(frame.registers + of.registers), [0; WARP_THREADS]);
         self.unknown.resize(self.registers.len(), 0);
+        self.unknown_low.resize(self.registers.len(), 0);
         self.ready.resize(self.registers.len(), 0);
         self.params.resize(self.params.len().max(frame.params + of.param_bytes / 8), [0; WARP_THREADS]);
         strand.frames.push(frame);
@@ -431,7 +436,14 @@ impl Warp {
     /// Tracks which threads' results derive from uninitialized memory.
     fn note_unknown(&mut self, frame: &Frame, mask: u32, instruction: &Instruction) -> Result<(), ThreadFault> {
         let of = |register: &u32| self.unknown[frame.registers + *register as usize] & mask;
+        let low = |source: &Source| match source {
+            Source::Register(register) => self.unknown_low[frame.registers + *register as usize] & mask,
+            _ => 0,
+        };
         let unknown = match &instruction.op {
+            Op::Convert { to, from, of, .. } if to.bits <= 32 && ![to.kind, from.kind].contains(&Kind::Float) => {
+                low(of)
+            }
             Op::Load { address: Address::Memory(Source::Register(base), _), .. }
             | Op::Store { address: Address::Memory(Source::Register(base), _), .. }
             | Op::Atomic { address: Address::Memory(Source::Register(base), _), .. }
@@ -452,9 +464,16 @@ impl Warp {
             }
             _ => instruction.reads.iter().fold(0, |all, register| all | of(register)),
         };
+        let unknown_low = match &instruction.op {
+            Op::Insert(_, _, [_, base, Source::Value(32..64), _]) => low(base),
+            Op::Binary(Binary::And | Binary::Or, _, _, a, b) => low(a) | low(b),
+            Op::Pack(into, parts, ty) if into.len() == 1 && parts.len() <= 2 && ty.bits == 64 => low(&parts[0]),
+            _ => unknown,
+        };
         for register in &instruction.writes {
-            let own = &mut self.unknown[frame.registers + *register as usize];
-            *own = *own & !mask | unknown;
+            let at = frame.registers + *register as usize;
+            self.unknown[at] = self.unknown[at] & !mask | unknown;
+            self.unknown_low[at] = self.unknown_low[at] & !mask | unknown_low;
         }
         Ok(())
     }
