@@ -56,7 +56,7 @@ def test_the_lock_file_reaches_the_checkout(checkout):
     assert 'name = "small"' in (checkout / "Cargo.lock").read_text()
 
 
-@pytest.mark.parametrize(("stale", "compiles"), [("incremental/stale", False), ("deps/stale", True)])
+@pytest.mark.parametrize(("stale", "compiles"), [("incremental/stale", False), ("build/stale", True)])
 def test_builds_over_the_limit_are_deleted(checkout, tmp_path, stale, compiles):
     path = tmp_path / "cache/target/debug" / stale
     path.write_bytes(os.urandom(41 << 20))
