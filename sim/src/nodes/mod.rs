@@ -388,6 +388,10 @@ impl World {
             if let Err(why) = self.well_within(WELL_BUDGET).await {
                 return self.violation(format!("with two releases side by side {why}"));
             }
+            // A node that has restarted during the wait already runs the new release.
+            if site.devices().len() > 1 {
+                continue;
+            }
             self.trace.event(format_args!("node {} is the next to be upgraded", site.number));
             self.figures.lock().stops += 1;
             site.order(Order::Stop { down: Duration::from_millis(100) });
