@@ -160,7 +160,7 @@ def _starred(s: Scope, targets: list[ast.expr], value: Value) -> list[Value]:
         return [*items[:before], rest, *items[end:]]
     whole = sequences.indexable(s, value)
     size = sequences.length(s, whole).atom
-    s.require(f"{size} >= {before + after}", "ValueError: not enough values to unpack")
+    s.require(f"{size} >= {before + after}", ValueError, "not enough values to unpack")
     positions = [
         s.let(at, t.INT).code for at in (*map(str, range(before)), *(f"{size} - {n}" for n in range(after, 0, -1)))
     ]

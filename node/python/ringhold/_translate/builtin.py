@@ -47,7 +47,7 @@ from . import (
     times,
 )
 from .arguments import bind, evaluated
-from .code import NOTHING, UNKNOWN, Value
+from .code import NOTHING, UNKNOWN, Value, postfix
 from .loops import Order
 from .scope import Scope
 from .values import (
@@ -178,24 +178,26 @@ def _apply(s: Scope, key: ast.expr, element: Value) -> Value:
         return s.let(convert(s, measure, of).code, of)
 
 
-def _or_default(s: Scope, found: tuple[Value, Value], default: Value | None, cause: str) -> Value:
+def _or_default(s: Scope, found: tuple[Value, Value], default: Value | None, raised: type, detail: str) -> Value:
     is_found, element = found
     if default is None:
-        s.require(is_found.code, cause)
+        s.require(is_found.code, raised, detail)
         return element
     arms: list[Arm] = [(f"if {is_found.code}", [], element), ("else", [], default)]
     return choose(s, arms, None)
 
 
-def _with_default(s: Scope, node: ast.expr | None, work: Callable[[], tuple[Value, Value]], cause: str) -> Value:
+def _with_default(
+    s: Scope, node: ast.expr | None, work: Callable[[], tuple[Value, Value]], raised: type, detail: str = ""
+) -> Value:
     """Python evaluates the default before the turns of a generator, but after a list."""
     mark = len(s.writes)
     default = s.hold(s.expr(node)) if node else None
     found = work()
-    has_effects = any(write.changed or write.path[0].startswith("state.") for write in s.writes[mark:])
+    has_effects = any(write.changed or s.is_attribute(write.path[0]) for write in s.writes[mark:])
     if default and default.constant is UNKNOWN and has_effects:
         raise Unsupported("this call changes what its default may read: compute the default in an earlier statement")
-    return _or_default(s, found, default, cause)
+    return _or_default(s, found, default, raised, detail)
 
 
 def _extreme(op: str, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
@@ -212,7 +214,7 @@ def _extreme(op: str, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
         node = ast.Call(node.func, [ast.copy_location(ast.Tuple(node.args, ast.Load()), node)], node.keywords)
     nodes = bind(lambda items, /, *, key=None, default=None: None, node)
     work = partial(consumers.extreme, s, op, nodes["items"], _key(s, nodes))
-    return _with_default(s, nodes.get("default"), work, "ValueError: the sequence is empty")
+    return _with_default(s, nodes.get("default"), work, ValueError, "the sequence is empty")
 
 
 def _next(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
@@ -220,7 +222,7 @@ def _next(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     is_iterator = isinstance(items := nodes["items"], ast.Call | ast.Name) and loops.is_lazy(s, items)
     if not (is_iterator or isinstance(items, ast.GeneratorExp)):
         raise Unsupported("`next` needs a generator: write it in the call, or write `next(iter(…))`")
-    return _with_default(s, nodes.get("default"), partial(consumers.first, s, items), "StopIteration")
+    return _with_default(s, nodes.get("default"), partial(consumers.first, s, items), StopIteration)
 
 
 def _sum(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
@@ -281,7 +283,7 @@ def _length(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
         return texts.size(s, text)
     if loops.is_lazy(s, measured := _one(node)) and not isinstance(measured, ast.GeneratorExp):
         count = loops.source(s, measured).count
-        return count if count.constant is not UNKNOWN else Value(f"{count.atom}.max(0)", t.INT)
+        return count if count.constant is not UNKNOWN else postfix("{}.max(0)", t.INT, count)
 
     def of(value: Value) -> Value:
         value = texts.as_text(s, value)
@@ -348,7 +350,7 @@ def _deque(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if size is None or isinstance(made.type, t.Deque):
         return made
     item = want.item if isinstance(want, t.Container) else sequences.type_of(made).item
-    bounded = objects.held(s, Value("Ring::new()", t.Deque(item, size)))
+    bounded = objects.held(s, postfix("Ring::new()", t.Deque(item, size)))
     sequences.extend(s, bounded, made)
     return bounded
 
@@ -376,7 +378,7 @@ def _top(is_reversed: bool, s: Scope, node: ast.Call, want: t.Type | None) -> Va
     nodes = bind(lambda n, items, /, key=None: None, node)
     count = s.hold(numbers.binary(s, "+", s.expr(nodes["n"]), constant(s, 0)), variables=True)
     ranked = _ranked(s, nodes | {"reverse": ast.copy_location(ast.Constant(is_reversed), node)})
-    return sequences.sliced(s, ranked, NOTHING, Value(f"{count.atom}.max(0)", t.INT), NOTHING, want)
+    return sequences.sliced(s, ranked, NOTHING, postfix("{}.max(0)", t.INT, count), NOTHING, want)
 
 
 def _replace(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
@@ -406,7 +408,7 @@ def replaced(s: Scope, first: Value, node: ast.Call) -> Value:
 
 
 def constructed(s: Scope, of: t.Record, fields: list[Value]) -> Value:
-    made = replace(s.pure(make_record(of, fields).code, of), sources=objects.combined(s, fields))
+    made = replace(s.pure(make_record(of, fields)), sources=objects.combined(s, fields))
     if not hints.is_written(method := hints.inherited(of.cls, "__post_init__")):
         return made
     made = objects.held(s, made) if s.is_object(of) else s.typed(made)
@@ -504,7 +506,7 @@ def _now(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if not (nodes := bind(lambda tz=None: None, node)) or s.static(nodes["tz"]) is not dt.UTC:
         raise Unsupported(_LOCAL_TIME)
     s.read_clock()
-    return Value("ctx.time()", t.TIME)
+    return postfix("ctx.time()", t.TIME)
 
 
 def _limit(s: Scope, node: ast.Call, want: t.Type | None) -> Value:

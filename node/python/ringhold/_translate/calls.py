@@ -23,7 +23,7 @@ from ..errors import SourceError
 from . import builtin, compare, consumers, decimals, dicts, effects, formats, loops, regexes, sequences, texts, times
 from .arguments import bind, converted, evaluated, matched
 from .code import NOTHING, UNKNOWN, Mismatch, Value
-from .places import Is, Kind
+from .places import STATE, Is, Kind
 from .scope import Scope
 from .values import by_case, constant, convert, filler
 
@@ -131,10 +131,10 @@ def helper(
             ]
             codes = [f"&{s.hold(each).atom}" if each.type.is_container else s.typed(each).code for each in passed]
             s.module.called.add(callee.name)
-            s.reads += callee.reads
+            s.reads += [STATE] * is_method + callee.reads
             for write in callee.writes:
                 s.wrote(write)
-            code = f"{callee.name}({', '.join(['state', 'ctx'] * is_method + codes)})"
+            code = f"{callee.name}({', '.join([STATE, 'ctx'] * is_method + codes)})"
             if signature.result != t.NONE:
                 return s.let(code, signature.result, mutable=signature.result.is_container)
             s.emit(f"{code};")
@@ -220,7 +220,7 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type
         container = sequences.indexable(s, earlier[0])
         found = consumers.search(s, container, given[0], counts=name == "count")
         if name != "count":
-            s.require(f"{found.code} >= 0", "ValueError: the item is not there")
+            s.require(f"{found.code} >= 0", ValueError, "the item is not there")
         if name != "remove":
             return found
         if not issubclass(of.python, tuple):
@@ -285,9 +285,9 @@ def member_of(s: Scope, cls: Any, wanted: Value, *, is_named: bool) -> Value:
         return wanted
     if "_missing_" in vars(cls):
         raise Unsupported("`_missing_` is not supported: look the member up in a constant dict")
-    found, is_found = s.let(filler(s, of), of, mutable=True), s.let("false", t.BOOL, mutable=True)
+    found, is_found = s.let(filler(s, of).code, of, mutable=True), s.let("false", t.BOOL, mutable=True)
     for name, member in cls.__members__.items():
         is_equal = compare.equal(s, wanted, constant(s, name if is_named else member.value))
         s.emit(f"if {is_equal.atom} {{ {found.code} = {constant(s, member).code}; {is_found.code} = true; }}")
-    s.require(is_found.code, f"{'KeyError' if is_named else 'ValueError'}: that is no member of {cls.__name__}")
+    s.require(is_found.code, KeyError if is_named else ValueError, f"that is no member of {cls.__name__}")
     return found

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import builtins
 import contextlib
+import enum
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
@@ -38,9 +38,24 @@ class Mismatch(Unsupported):
     """A value has the wrong type. If that holds for only some members of a union, those fault at run time."""
 
 
+class Precedence(enum.IntEnum):
+    """How tightly a Rust expression binds."""
+
+    OPERATOR = enum.auto()
+    """It needs parentheses as an operand: an operation, a cast, a negative number or a struct."""
+    POSTFIX = enum.auto()
+    """A call, a field, an item, anything in brackets, or a literal."""
+    NAME = enum.auto()
+    """A variable, a constant, `true` or `false`. It has a known type in Rust, and is free to repeat."""
+
+
 @dataclass(frozen=True)
 class Value:
-    """A Rust expression that cannot fault and has no effect."""
+    """A Rust expression that cannot fault and has no effect.
+
+    Build one with `loaded`, `temporary`, `postfix` or `operation`, which derive `precedence` and `reads`. Nothing looks
+    inside `code`.
+    """
 
     code: str
     type: t.Type
@@ -53,22 +68,75 @@ class Value:
     """The objects that a value without a place is a copy of."""
     is_float: bool = False
     """Whether it is certainly a `float` in CPython too, and no `int` that was converted."""
+    precedence: Precedence = Precedence.OPERATOR
+    reads: frozenset[str] = frozenset()
+    """The attributes and variables that `code` reads, by the names of their `Root`s."""
+
+    @property
+    def is_name(self) -> bool:
+        return self.precedence == Precedence.NAME
 
     @property
     def atom(self) -> str:
         """The code as an operand or a receiver."""
-        outside = self.code
-        while (shorter := re.sub(r"\([^()\[\]]*\)|\[[^()\[\]]*\]", "", outside)) != outside:
-            outside = shorter
-        return f"({self.code})" if re.search(r"^[-!*]| ", outside) else self.code
+        return f"({self.code})" if self.precedence < Precedence.POSTFIX else self.code
+
+    def __format__(self, specification: str) -> str:
+        return self.atom
+
+    def retyped(self, of: t.Type) -> Value:
+        """Returns the same expression with this type. Nothing else is known of its value."""
+        return Value(self.code, of, precedence=self.precedence, reads=self.reads)
 
 
 NOTHING = Value("", t.NONE, None)
 
 
+def temporary(name: str, of: t.Type) -> Value:
+    """Returns the value of a Rust variable or constant that is no `Root`."""
+    return Value(name, of, precedence=Precedence.NAME)
+
+
+def loaded(place: Place, of: t.Type | None = None) -> Value:
+    """Returns a copy of the value at a place. If only the place is optional, the value must be present."""
+    of = of or place.type
+    is_unwrapped = isinstance(place.type, t.Option) and not isinstance(of, t.Option)
+    is_name = place.root.kind in (Kind.VARIABLE, Kind.CONSTANT) and not place.steps and not is_unwrapped
+    precedence = Precedence.NAME if is_name else Precedence.POSTFIX
+    return Value(place.code(is_unwrapped=is_unwrapped), of, precedence=precedence, reads=frozenset([place.root.code]))
+
+
 def at_place(place: Place, of: t.Type) -> Value:
-    """Returns the value at a place. If only the place is optional, the value must be present."""
-    return Value(place.code(is_unwrapped=not isinstance(of, t.Option)), of, place=place)
+    """Like `loaded`, but returns the object itself."""
+    return replace(loaded(place, of), place=place)
+
+
+def composed(code: str, of: t.Type, precedence: Precedence, operands: Iterable[object]) -> Value:
+    """Returns an expression whose code contains these operands."""
+    reads = frozenset(name for each in operands if isinstance(each, Value) for name in each.reads)
+    return Value(code, of, precedence=precedence, reads=reads)
+
+
+def postfix(template: str, of: t.Type, *operands: object) -> Value:
+    """Returns an expression that needs no parentheses. `{}` is a value's `atom`, and `{.code}` its bare code."""
+    return composed(template.format(*operands), of, Precedence.POSTFIX, operands)
+
+
+def operation(template: str, of: t.Type, *operands: object) -> Value:
+    """Like `postfix`, for an expression that needs parentheses as an operand."""
+    return composed(template.format(*operands), of, Precedence.OPERATOR, operands)
+
+
+def chained(op: str, conditions: Sequence[Value]) -> Value:
+    """Joins one or more conditions with `&&` or `||`."""
+    if len(conditions) == 1:
+        return conditions[0].retyped(t.BOOL)
+    return operation(f" {op} ".join(["{}"] * len(conditions)), t.BOOL, *conditions)
+
+
+def exception_cause(raised: type, detail: str) -> str:
+    """Returns the cause of the fault for an exception."""
+    return f"{raised.__name__}: {detail}" if detail else raised.__name__
 
 
 class Line(NamedTuple):
@@ -134,7 +202,7 @@ class Code:
         self.declarations: list[str | Root] = []
         self.writes: list[Write] = []
         self.reads: list[str] = []
-        """The attributes and variables that have been read, by their names in Rust."""
+        """The Rust names that have been read: attributes, variables, positions of loops, and `STATE` by a call."""
         self.flow = Flow()
         self.roots: dict[str, Root] = {}
         """By their names in Rust."""
@@ -189,16 +257,17 @@ class Code:
     def let(self, code: str, of: t.Type, *, mutable: bool = False) -> Value:
         name = self.temporary()
         self.emit(f"let {'mut ' * mutable}{name}: {of.rust} = {code};")
-        return Value(name, of)
+        return temporary(name, of)
 
     def typed(self, value: Value) -> Value:
         """Returns a variable with the value, for places where Rust cannot infer the type of a literal."""
-        if value.code.isidentifier() and value.code != "None":
+        if value.is_name:
             return value
         return replace(self.let(value.code, value.type), sources=self.sources(value), is_float=value.is_float)
 
-    def pure(self, code: str, of: t.Type) -> Value:
-        return self.let(code, of) if len(code) > _CODE_MAX else Value(code, of)
+    def pure(self, value: Value) -> Value:
+        """Returns a new expression, or a variable with its value if it is long."""
+        return self.let(value.code, value.type) if len(value.code) > _CODE_MAX else value
 
     def hold(self, value: Value, *, variables: bool = False) -> Value:
         """Evaluates a value now, so that it can be repeated, and survives changes of the state or of `variables`."""
@@ -231,7 +300,8 @@ class Code:
             raise Unsupported("an object is changed while it is in use: split this into two statements")
         if any(write.displaces(source.path) for write in writes for source in value.sources):
             value = replace(value, sources=(SOMEWHERE,))
-        is_assigned = Write((value.code,), Effect.REPLACES) in writes
+        # Any other expression is copied in either case.
+        is_assigned = value.is_name and any(Write((name,), Effect.REPLACES) in writes for name in value.reads)
         return self.hold(value, variables=is_assigned)
 
     def may_fault(self, cause: str, code: str = "fault_exception") -> None:
@@ -254,9 +324,9 @@ class Code:
     def catcher(self, raised: type) -> Catcher | None:
         return next((each for each in self.catchers if issubclass(raised, each.classes)), None)
 
-    def require(self, condition: str, cause: str, raised: type | None = None) -> None:
-        """Like `check`, where CPython raises exactly this exception, or else the built-in one that the cause names."""
-        raised = raised or getattr(builtins, cause.partition(":")[0])
+    def require(self, condition: str, raised: type, detail: str) -> None:
+        """Like `check`, where CPython raises exactly this exception."""
+        cause = exception_cause(raised, detail)
         if not self.catcher(raised):
             self.check(condition, cause)
             return
@@ -319,6 +389,10 @@ class Code:
 
     def is_object(self, of: t.Type) -> bool:
         return any(part.is_container or self.module.is_changed(part) for part in of.walk())
+
+    def is_attribute(self, name: str) -> bool:
+        """Returns whether a Rust name is that of an attribute of the actor."""
+        return name in self.module.attributes
 
     def wrote(self, write: Write) -> None:
         self.flow = replace(self.flow, writes=self.flow.writes | {len(self.writes)})

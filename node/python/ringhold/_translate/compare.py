@@ -10,7 +10,7 @@ from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import decimals, texts
-from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
+from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, chained, operation, postfix
 from .sequences import length
 from .values import as_tuple, by_case, choose, common_type, constant, convert, exactly_real, items_of, number
 
@@ -85,13 +85,13 @@ def order(c: Code, op: str, a: Value, b: Value) -> Value:
         return _in_turn(c, op, _compared_parts(c, a), _compared_parts(c, b))
     elif isinstance(a.type, t.Set) and isinstance(b.type, t.Set):
         a, b = c.hold(a), c.hold(b)
-        is_proper = "true" if "=" in op else f"{length(c, a).atom} != {length(c, b).atom}"
-        return c.pure(f"{c.library(_SUBSETS[op[0]], a, b).atom} && {is_proper}", t.BOOL)
+        is_proper = constant(c, True) if "=" in op else operation("{} != {}", t.BOOL, length(c, a), length(c, b))
+        return c.pure(operation("{} && {.code}", t.BOOL, c.library(_SUBSETS[op[0]], a, b), is_proper))
     elif isinstance(a.type, t.Record) and hints.is_written(hints.inherited(a.type.cls, "__lt__")):
         raise Unsupported("`__lt__` is not supported: write `@dataclass(order=True)`, or give a `key`")
     elif a.type != b.type or a.type not in (t.TIME, t.DATE, t.DELTA):
         raise Mismatch(f"`{a.type} {op} {b.type}` is not supported: compare numbers, texts, or times of one kind")
-    return c.pure(f"{a.atom} {op} {b.atom}", t.BOOL)
+    return c.pure(operation("{} {} {}", t.BOOL, a, op, b))
 
 
 def _alike(c: Code, a: Value, b: Value) -> tuple[Value, Value]:
@@ -120,7 +120,7 @@ def equal(c: Code, a: Value, b: Value, *, is_item: bool = False) -> Value:
     if t.HOLE in (a.type, b.type):
         return constant(c, False)
     if isinstance(a.type, t.Enum) and a.type == b.type:
-        return c.pure(f"{a.atom} == {b.atom}", t.BOOL)
+        return c.pure(operation("{} == {}", t.BOOL, a, b))
     if _is_number(a) and _is_number(b):
         return order(c, "==", a, b)
     if _is_text(a) and _is_text(b):
@@ -140,7 +140,7 @@ def equal(c: Code, a: Value, b: Value, *, is_item: bool = False) -> Value:
         raise Unsupported("cannot compare askers: keep a number beside each")
     if a.type == t.TIMER:
         raise Unsupported("cannot compare timers: write `.is_set()`")
-    return c.pure(f"{a.atom} == {b.atom}", t.BOOL)
+    return c.pure(operation("{} == {}", t.BOOL, a, b))
 
 
 def _equal_collections(c: Code, a: Value, b: Value) -> Value:
@@ -165,19 +165,19 @@ def _equal_members(c: Code, a: Value, b: Value, is_item: bool) -> Value:
 
 
 def _all(c: Code, conditions: list[Value]) -> Value:
-    return c.pure(" && ".join(each.atom for each in conditions), t.BOOL) if conditions else constant(c, True)
+    return c.pure(chained("&&", conditions)) if conditions else constant(c, True)
 
 
 def _equal_texts(c: Code, a: Value, b: Value) -> Value:
     if UNKNOWN not in (a.constant, b.constant):
         return constant(c, a.constant == b.constant)
     of = common_type([a, b])
-    return c.pure(f"{c.typed(convert(c, a, of)).atom} == {convert(c, b, of).atom}", t.BOOL)
+    return c.pure(operation("{} == {}", t.BOOL, c.typed(convert(c, a, of)), convert(c, b, of)))
 
 
 def _is_none(c: Code, value: Value) -> Value:
     if isinstance(value.type, t.Option):
-        return Value(f"{c.hold(value).atom}.is_none()", t.BOOL)
+        return postfix("{}.is_none()", t.BOOL, c.hold(value))
     return constant(c, value.type == t.NONE)
 
 

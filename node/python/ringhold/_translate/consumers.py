@@ -12,7 +12,7 @@ from dataclasses import replace
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import compare, decimals, dicts, loops, numbers, objects, sequences
-from .code import NOTHING, UNKNOWN, Value
+from .code import NOTHING, UNKNOWN, Value, postfix, temporary
 from .inference import widened
 from .loops import Order, Turn, each
 from .places import Is, Root, Source, is_within
@@ -63,12 +63,12 @@ def collect(
             if not _has_fixed_length(turn) or turn.sources[0].count.constant != of.size:
                 of = t.Vector(of.item, of.size, full=f"ValueError: the list must have {of.size} items")
         if isinstance(of, t.List):
-            s.emit(f"{name}[{turn.position}] = {code};")
+            s.emit(f"{name}[{turn.position()}] = {code};")
         else:
             add(s, name, of, code, s.typed(convert(s, key[0], of.parts[0])).code if key else "")
-    s.emit(f"let mut {name}: {of.rust} = {filler(s, of)};")
+    s.emit(f"let mut {name}: {of.rust} = {filler(s, of).code};")
     s.lines += lines
-    return Value(name, s.module.declare(of), sources=sources)
+    return replace(temporary(name, s.module.declare(of)), sources=sources)
 
 
 def _has_fixed_length(turn: Turn) -> bool:
@@ -130,9 +130,9 @@ def total(s: Scope, node: ast.expr, start: Value) -> Value:
         _require_order(turn, Order.DEFINED if of in (t.FLOAT, t.DECIMAL) else Order.UNKNOWN)
         is_compensated = term.type == t.FLOAT and sys.version_info >= (3, 12)
         if of == t.DELTA:
-            after = f"Duration::from_micros({numbers.strict(s, '+', *map(_micros, (Value(name, of), term))).code})"
+            after = f"Duration::from_micros({numbers.strict(s, '+', *map(_micros, (temporary(name, of), term))).code})"
         else:
-            after = s.hold((decimals.binary if is_decimal else numbers.binary)(s, "+", Value(name, of), term)).code
+            after = s.hold((decimals.binary if is_decimal else numbers.binary)(s, "+", temporary(name, of), term)).code
         if is_compensated:
             first, second = (f"{{ {a} - {after} + {b} }}" for a, b in ((name, term.atom), (term.atom, name)))
             s.emit(f"{lost} += if {name}.abs() >= {term.atom}.abs() {first} else {second};")
@@ -145,13 +145,13 @@ def total(s: Scope, node: ast.expr, start: Value) -> Value:
     s.lines += lines
     if is_compensated:
         s.emit(f"if {lost} != 0.0 && {lost}.is_finite() {{ {name} += {lost}; }}")
-    return Value(name, of)
+    return temporary(name, of)
 
 
 def _micros(value: Value) -> Value:
     if value.type != t.DELTA:
         raise Unsupported(f"cannot add `{value.type}` to a `timedelta`: start the sum with 0")
-    return Value(f"{value.atom}.as_micros()", t.INT)
+    return postfix("{}.as_micros()", t.INT, value)
 
 
 def quantified(s: Scope, node: ast.expr, test: Callable[[Value], Value], *, is_any: bool) -> Value:
@@ -196,11 +196,11 @@ def extreme(s: Scope, op: str, node: ast.expr | Value, key: Key | None) -> tuple
         measure = _plain(s, key(element) if key else element)
         is_better = s.let(f"!{is_found.code}", t.BOOL, mutable=True).code
         with s.block(f"if {is_found.code}"):
-            s.emit(f"{is_better} = {compare.order(s, op, measure, Value(rank, measure.type)).code};")
+            s.emit(f"{is_better} = {compare.order(s, op, measure, temporary(rank, measure.type)).code};")
         with s.block(f"if {is_better}"):
             _chosen(s, best, element)
             s.emit(f"{rank} = {measure.code}; {is_found.code} = true;")
-    s.emit(f"let mut {rank}: {measure.type.rust} = {filler(s, measure.type)};")
+    s.emit(f"let mut {rank}: {measure.type.rust} = {filler(s, measure.type).code};")
     s.lines += lines
     return is_found, s.value_of(best)
 
@@ -214,9 +214,9 @@ def _plain(s: Scope, measure: Value) -> Value:
 def search(s: Scope, container: Value, wanted: Value, *, counts: bool) -> Value:
     """Returns how many items equal a value, or else the position of the first or -1."""
     wanted, result = s.hold(wanted), s.let("0" if counts else "-1", t.INT, mutable=True)
-    with loops.looping(s, loops.of_value(s, container)) as (at, item):
+    with loops.looping(s, loops.of_value(s, container)) as (position, item):
         with s.block(f"if {compare.equal(s, item, wanted, is_item=True).atom}"):
-            s.emit(f"{result.code} += 1;" if counts else f"{result.code} = {at}; break;")
+            s.emit(f"{result.code} += 1;" if counts else f"{result.code} = {position()}; break;")
     return result
 
 
@@ -230,7 +230,8 @@ def sort(s: Scope, container: Value, key: Key | None, reverse: Value) -> Value:
             objects.move(s, container, lambda array: _sort_array(s, array, of.item, reverse.constant))
             return NOTHING
     keys, order = s.temporary(), s.let(f"[0; {of.size}]", t.List(t.Int("u32"), of.size), mutable=True).code
-    with s.aside() as lines, loops.looping(s, replace(loops.of_value(s, container), iterator="")) as (at, item):
+    with s.aside() as lines, loops.looping(s, loops.of_value(s, container)) as (position, item):
+        at = position()
         mark = len(s.reads)
         measure = _plain(s, key(item) if key else item)
         if _is_read(s, container, s.reads[mark:]):
@@ -238,7 +239,7 @@ def sort(s: Scope, container: Value, key: Key | None, reverse: Value) -> Value:
         compare.refuse_nan(s, measure)
         s.emit(f"{keys}[{at}] = {measure.code};")
         _insert_position(s, keys, order, at, measure, reverse)
-    s.emit(f"let mut {keys}: [{measure.type.rust}; {of.size}] = [{filler(s, measure.type)}; {of.size}];")
+    s.emit(f"let mut {keys}: [{measure.type.rust}; {of.size}] = [{filler(s, measure.type).code}; {of.size}];")
     s.lines += lines
     before = s.let(container.code, of)
 
@@ -301,4 +302,4 @@ def empty_collection(s: Scope, cls: type, want: t.Type | None, item: t.Type = t.
     for member in want.members if want else ():
         if type(member) is type(of) and isinstance(member, t.Dict | t.Set | t.Vector):
             of = replace(member, cls=cls)
-    return s.let(filler(s, of), of, mutable=True)
+    return s.let(filler(s, of).code, of, mutable=True)

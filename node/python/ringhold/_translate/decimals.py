@@ -10,7 +10,7 @@ from dataclasses import replace
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import texts
-from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
+from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, operation, postfix
 from .values import OVERFLOW, by_case, constant, integer, truth
 
 BEYOND = "OverflowError: the decimal has too many digits, or is no finite number"
@@ -72,7 +72,7 @@ def make(c: Code, value: Value) -> Value:
         text = texts.variable(c, texts.method(c, text, "strip", []))
         c.emit(f"{read} = py_decimal_read_{texts.capacity(text)}({text.code});")
     c.check(f"{read}.0 != 2", "OverflowError: the text has too many digits, is not finite, or is not ASCII")
-    c.require(f"{read}.0 == 0", "InvalidOperation: the text is no decimal", decimal.InvalidOperation)
+    c.require(f"{read}.0 == 0", decimal.InvalidOperation, "the text is no decimal")
     return c.let(f"{read}.1", t.DECIMAL)
 
 
@@ -91,10 +91,10 @@ def binary(c: Code, op: str, left: Value, right: Value) -> Value:
         if may_be_integers:
             given = [it.atom for it, of in ((a, left), (b, right)) if is_decimal(of)]
             zeros = [f"matches!({it}.to_parts(), (false, 0, 0, 0))" for it in given]
-            c.require(f"!({' && '.join(zeros)}) || {divides}", "ZeroDivisionError: division by zero")
+            c.require(f"!({' && '.join(zeros)}) || {divides}", ZeroDivisionError, "division by zero")
         is_defined = divides if op == "%" else f"{divides} || {truth(c, a).code}"
-        c.require(is_defined, "InvalidOperation: division by zero", decimal.InvalidOperation)
-        c.require(divides, "DivisionByZero: division by zero", decimal.DivisionByZero)
+        c.require(is_defined, decimal.InvalidOperation, "division by zero")
+        c.require(divides, decimal.DivisionByZero, "division by zero")
     result = _computed(c, _OPERATORS[op].format(a.atom, b.atom))
     return replace(result, type=t.DECIMAL_OR_ZERO) if may_be_integers else result
 
@@ -118,7 +118,7 @@ def signed(c: Code, how: str, value: Value) -> Value:
 def order(c: Code, op: str, a: Value, b: Value) -> Value:
     if any(issubclass(each.type.python, float) for each in (a, b)):
         raise Unsupported("cannot compare a `Decimal` with a float: write that as a `Decimal` too")
-    return Value(f"{operand(c, a).atom} {op} {operand(c, b).atom}", t.BOOL)
+    return operation("{} {} {}", t.BOOL, operand(c, a), op, operand(c, b))
 
 
 def whole(c: Code, value: Value, rounding: str) -> Value:
@@ -127,7 +127,7 @@ def whole(c: Code, value: Value, rounding: str) -> Value:
 
 
 def real(c: Code, value: Value) -> Value:
-    return Value(c.let(f"{operand(c, value).atom}.to_f64()", t.FLOAT).code, t.FLOAT, is_float=True)
+    return replace(c.let(f"{operand(c, value).atom}.to_f64()", t.FLOAT), is_float=True)
 
 
 def rounded(c: Code, value: Value, digits: Value) -> Value:
@@ -151,9 +151,9 @@ def method(c: Code, value: Value, name: str, given: dict[str, Value]) -> Value:
     mode = given.get("rounding", NOTHING).constant or decimal.ROUND_HALF_EVEN
     if mode not in _ROUNDINGS:
         raise Unsupported("`rounding` must be a constant other than `ROUND_05UP`: write one such as `ROUND_HALF_UP`")
-    own = operand(c, value).atom
     if name == "is_zero":
-        return Value(f"{own}.is_zero()", t.BOOL)
+        return postfix("{}.is_zero()", t.BOOL, operand(c, value))
+    own = operand(c, value).atom
     if name == "normalize":
         return _computed(c, f"{own}.normalize()")
     if name == "to_integral_value":

@@ -8,7 +8,7 @@ from dataclasses import replace
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import compare, objects, sequences
-from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
+from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, operation
 from .places import inner
 from .sequences import length
 from .values import (
@@ -27,7 +27,7 @@ from .values import (
 
 VIEWS = ("keys", "values", "items")
 
-_MISSING = "KeyError: the key is not in the dict"
+_MISSING = "the key is not in the dict"
 _OF_DICTS = "`clear`, `copy`, `get`, `pop`, `popitem`, `setdefault` and `update`, and `items`, `keys` and `values`"
 _SET_OPERATIONS = "union intersection difference symmetric_difference issubset issuperset isdisjoint".split()
 _SET_CHANGES = "update intersection_update difference_update symmetric_difference_update".split()
@@ -80,7 +80,7 @@ def position(c: Code, container: Value, key: Value) -> str:
 
 
 def contains(c: Code, container: Value, key: Value) -> Value:
-    return Value(f"{position(c, named(c, container), key)} >= 0", t.BOOL)
+    return operation("{} >= 0", t.BOOL, position(c, named(c, container), key))
 
 
 def load(c: Code, container: Value, key: Value) -> Value:
@@ -91,7 +91,7 @@ def load(c: Code, container: Value, key: Value) -> Value:
     if of.cls is collections.defaultdict:
         return entry(c, container, "values", _opened(c, container, key, of.item))
     at = position(c, container, key)
-    c.require(f"{at} >= 0", _MISSING)
+    c.require(f"{at} >= 0", KeyError, _MISSING)
     return entry(c, container, "values", at)
 
 
@@ -113,7 +113,7 @@ def _opened(c: Code, container: Value, key: Value, item: t.Type, new: Value | No
     with c.block(f"if {at} < 0"), c.maybe():
         c.emit(f"{at} = {length(c, container).code};")
         stored = c.typed(convert(c, key, of.key)).code
-        first = c.typed(convert(c, new, of.item)).code if new else filler(c, of.item)
+        first = c.typed(convert(c, new, of.item)).code if new else filler(c, of.item).code
         with objects.growing(c, container) as code:
             add(c, code, of, first, stored)
     return at
@@ -151,7 +151,7 @@ def pop(c: Code, container: Value, key: Value, default: Value | None, *, is_drop
     """Without a default, a missing key raises."""
     default, at = default and c.hold(default), position(c, container, key)
     if default is None:
-        c.require(f"{at} >= 0", _MISSING if isinstance(container.type, t.Dict) else "KeyError: it is not in the set")
+        c.require(f"{at} >= 0", KeyError, _MISSING if isinstance(container.type, t.Dict) else "it is not in the set")
         return _take(c, container, at, is_dropped=is_dropped)
     with c.aside() as lines, c.maybe():
         found = _take(c, container, at, is_dropped=is_dropped)

@@ -16,7 +16,7 @@ from .._schema.trees import tree_of
 from . import times
 from .arguments import arguments, bind
 from .attempts import cause_of, shown_values
-from .code import NOTHING, Code, Mismatch, Value, quoted
+from .code import NOTHING, Code, Mismatch, Value, operation, postfix, quoted
 from .places import Effect, Write
 from .scope import Scope
 from .values import by_case, convert, integer, literal, number, outgoing, variant
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
 _LOGGED_MAX = 3
 _READ = {
-    "now": Value("ctx.time()", t.TIME),
-    "now_us": Value("ctx.now_us() as i64", t.INT),
+    "now": postfix("ctx.time()", t.TIME),
+    "now_us": operation("ctx.now_us() as i64", t.INT),
 }
 ADDRESSES: dict[str, Callable[..., Any]] = {
     "tell": lambda to, key, /, *, after=None: None,
@@ -38,7 +38,7 @@ _DRAWN = {"random": "random_uniform", "random_normal": "random_normal"}
 
 
 def attribute(s: Scope, name: str) -> Value | None:
-    return Value("ctx.key()", s.module.actor.key) if name == "key" else _READ.get(name)
+    return postfix("ctx.key()", s.module.actor.key) if name == "key" else _READ.get(name)
 
 
 def method(s: Scope, name: str, call: ast.Call) -> Value | None:
@@ -84,19 +84,23 @@ def _asker(s: Scope) -> Value:
     return asker
 
 
+def _replies(module: str = "") -> t.Type:
+    """Returns the enum `Reply` of this class, or of the one in another module."""
+    return t.Simple(object, f"{module}::Reply" if module else "Reply", "")
+
+
 def reply(c: Code, value: Value, asked: ActorClass, asker: Value | None, message: Message | None = None) -> None:
     """Replies to `message`, or answers an asker of the class `asked`. The asker may be optional."""
 
-    def held(enum: str, member: Value) -> str:
+    def held(enum: t.Type, member: Value) -> Value:
         label = asked.reply_label(member.type, message)
         return variant(c, enum, convert(c, member, asked.replies[label]), label) if label else variant(c, enum, member)
 
     def emit(member: Value, to: Value) -> Value:
         if isinstance(to.type, t.Asker):
-            enum = f"{to.type.module}::Reply" if to.type.module else "Reply"
-            c.emit(f"ctx.answer({to.code}, {held(enum, member)});")
+            c.emit(f"ctx.answer({to.code}, {held(_replies(to.type.module), member).code});")
         else:
-            c.emit(f"ctx.reply({held('Reply', member)});")
+            c.emit(f"ctx.reply({held(_replies(), member).code});")
         return NOTHING
 
     by_case(c, asker or NOTHING, lambda to: by_case(c, value, partial(emit, to=to), t.NONE), t.NONE)
@@ -116,7 +120,7 @@ def _emit_event(s: Scope, event: Value) -> Value:
     if not hints.is_record(event.type.python) or not isinstance(event.type, t.Record):
         raise Mismatch(f"an event cannot be `{event.type}`: put it into a class with `@ringhold.record`, and emit that")
     s.module.add_event(event.type)
-    s.emit(f"ctx.emit({variant(s, 'Reply', event)});")
+    s.emit(f"ctx.emit({variant(s, _replies(), event).code});")
     return NOTHING
 
 
@@ -190,7 +194,7 @@ def send(s: Scope, call: ast.Call, how: str) -> Value:
     prefix = "" if is_own else f"{receiver.name}::"
     if "key" in given and given["key"].type.python is str and receiver.actor.key == t.U64:
         raise Unsupported(f"the keys of `{receiver.cls.__name__}` are integers. {TEXT_KEYS}")
-    key = convert(s, given.get("key", Value("ctx.key()", receiver.actor.key)), receiver.actor.key)
+    key = convert(s, given.get("key", postfix("ctx.key()", receiver.actor.key)), receiver.actor.key)
     to = f"{prefix}id({(key := s.typed(key)).code})"
     if "key" in given and isinstance(key.type, t.Text):
         s.check(f"!{key.code}.is_empty()", "ValueError: a key cannot be empty")

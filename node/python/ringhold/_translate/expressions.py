@@ -27,7 +27,7 @@ from . import (
     texts,
     times,
 )
-from .code import NOTHING, UNKNOWN, Mismatch, Value
+from .code import NOTHING, UNKNOWN, Mismatch, Value, chained, operation, postfix
 from .places import inner
 from .scope import Scope
 from .values import (
@@ -267,7 +267,7 @@ def binary(s: Scope, operator: ast.operator, left: Value, right: Value, want: t.
 
 def _unary(s: Scope, op: ast.unaryop, value: Value) -> Value:
     if isinstance(op, ast.Invert):
-        return s.pure(f"!{integer(s, value).atom}", t.INT)
+        return s.pure(operation("!{}", t.INT, integer(s, value)))
     if decimals.is_decimal(value):
         return decimals.signed(s, "+" if isinstance(op, ast.UAdd) else "-", value)
     if isinstance(op, ast.UAdd):
@@ -278,7 +278,7 @@ def _unary(s: Scope, op: ast.unaryop, value: Value) -> Value:
 
 
 def _negated(s: Scope, value: Value) -> Value:
-    return s.pure(f"!{value.atom}", t.BOOL) if value.constant is UNKNOWN else constant(s, not value.constant)
+    return s.pure(operation("!{}", t.BOOL, value)) if value.constant is UNKNOWN else constant(s, not value.constant)
 
 
 def _attribute(s: Scope, base: ast.expr, name: str) -> Value:
@@ -320,7 +320,7 @@ def _repeated(s: Scope, item: ast.expr, count: ast.expr, want: t.Type | None) ->
     if size.constant > hints.ITEMS_MAX:
         raise Unsupported(f"this list is too long: write a number up to {hints.ITEMS_MAX:,}")
     of = t.List(item_type or variable_type(value.type), size.constant)
-    return Value(f"[{convert(s, value, of.item).code}; {of.size}]", of)
+    return postfix("[{.code}; {}]", of, convert(s, value, of.item), of.size)
 
 
 def _either(s: Scope, is_and: bool, nodes: list[ast.expr], want: t.Type | None) -> Value:
@@ -333,7 +333,7 @@ def _either(s: Scope, is_and: bool, nodes: list[ast.expr], want: t.Type | None) 
     with s.aside() as lines, s.maybe():
         right = _either(s, is_and, nodes[1:], want)
     if left.type == right.type == t.BOOL and not lines:
-        return s.pure(f"{left.atom} {'&&' if is_and else '||'} {right.atom}", t.BOOL)
+        return s.pure(chained("&&" if is_and else "||", [left, right]))
     with s.aside() as unwrapping:
         kept = left if is_and else present(s, left)
     if is_and and isinstance(left.type, t.Option) and isinstance(left.type.inner, t.Record):
@@ -349,7 +349,7 @@ def lazily(s: Scope, is_and: bool, operands: Sequence[Callable[[], Value]]) -> V
         with s.aside() as lines, s.maybe():
             value = operand()
         if not lines:
-            result = s.pure(f"{result.atom} {'&&' if is_and else '||'} {value.atom}", t.BOOL)
+            result = s.pure(chained("&&" if is_and else "||", [result, value]))
             continue
         result = s.let(result.code, t.BOOL, mutable=True)
         with s.block(f"if {'' if is_and else '!'}{result.code}"):
@@ -387,7 +387,7 @@ def _chain(s: Scope, left: Value, ops: Sequence[ast.cmpop], nodes: Sequence[ast.
 
 
 def _within(s: Scope, is_in: bool, value: Value, low: Value, high: Value) -> Value:
-    result = s.pure(f"{integer(s, low).atom} <= {value.atom} && {value.atom} < {integer(s, high).atom}", t.BOOL)
+    result = s.pure(operation("{0} <= {1} && {1} < {2}", t.BOOL, integer(s, low), value, integer(s, high)))
     return result if is_in else _negated(s, result)
 
 
@@ -406,7 +406,7 @@ def _compared(s: Scope, op: ast.cmpop, a: Value, b: Value) -> Value:
         a = s.hold(a)
         result = lazily(s, False, [partial(compare.equal, s, a, item, is_item=True) for item in items_of(s, s.hold(b))])
     else:
-        result = Value(f"{consumers.search(s, b, a, counts=False).code} >= 0", t.BOOL)
+        result = operation("{} >= 0", t.BOOL, consumers.search(s, b, a, counts=False))
     return _negated(s, result) if isinstance(op, ast.NotEq | ast.IsNot | ast.NotIn) else result
 
 

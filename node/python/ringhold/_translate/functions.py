@@ -10,9 +10,9 @@ from .._schema import types as t
 from .._schema.classes import Signature
 from .._schema.source import Unsupported
 from . import decimals, effects
-from .code import NOTHING, Line, Value
+from .code import NOTHING, Line, loaded
 from .inference import widened
-from .places import Fact, Is, Kind, Root, Write
+from .places import Fact, Is, Kind, Place, Root, Write
 from .statements import Body
 from .values import filler
 
@@ -60,8 +60,8 @@ def translate(module: Module, name: str, signature: Signature, is_method: bool, 
     result = "" if signature.result == t.NONE or body.defers else f" -> {signature.result.rust}"
     head = [f"fn {name}({', '.join(parameters)}){result} {{", *declarations]
     lines = [*(Line(text, start) for text in head), *body.lines, Line("}", start)]
-    writes = [write for write in dict.fromkeys(body.writes) if write.path[0].startswith("state.")]
-    reads = [code for code in dict.fromkeys(body.reads) if code.startswith("state.")]
+    writes = [write for write in dict.fromkeys(body.writes) if body.is_attribute(write.path[0])]
+    reads = [code for code in dict.fromkeys(body.reads) if body.is_attribute(code)]
     return Function(name, signature, lines, writes, reads, body.is_self_contained, body.defers)
 
 
@@ -71,10 +71,10 @@ def _parameter(body: Body, name: str, of: t.Type) -> str:
     root = Root(f"`{name}`", code, of, Kind.VARIABLE, key)
     if of.is_container:
         root = Root(f"`{name}`", f"(*{code})", of, Kind.BORROWED)
-    is_changed = (body.frame.key, "changes", code) in body.module.learned
+    is_changed = (body.frame.key, "changes", root.code) in body.module.learned
     if is_changed or widened(of) != of or key in body.module.learned:
         body.is_self_contained &= not is_changed
-        body.put(body.declare(name, widened(of), is_inferred=True), Value(root.code, of))
+        body.put(body.declare(name, widened(of), is_inferred=True), loaded(Place(root)))
     else:
         body.frame.variables[name] = body.roots[root.code] = root
         body.mark_assigned(root)
@@ -86,5 +86,5 @@ def _declaration(body: Body, declared: str | Root) -> str:
     if isinstance(declared, str):
         return declared
     # Rust cannot know that a link to a variable implies that the variable has a value.
-    value = f" = {filler(body, declared.type)}" if declared.is_target else ""
+    value = f" = {filler(body, declared.type).code}" if declared.is_target else ""
     return f"let mut {declared.code}: {declared.type.rust}{value};"

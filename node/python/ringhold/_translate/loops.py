@@ -7,7 +7,6 @@ import contextlib
 import datetime as dt
 import enum
 import itertools
-import re
 import types
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
@@ -17,8 +16,8 @@ from typing import NamedTuple, cast
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import dicts, numbers, objects, sequences, texts
-from .code import UNKNOWN, Line, Target, Value
-from .places import Effect, Flow, Is, Kind, Write, inner
+from .code import UNKNOWN, Line, Target, Value, operation, temporary
+from .places import STATE, Effect, Flow, Is, Kind, Write, inner
 from .scope import Scope, stored_names
 from .values import choose, constant, integer, make_tuple, present
 
@@ -39,7 +38,8 @@ class Source:
     """Anything that a loop can run over. All of them are indexed."""
 
     count: Value
-    item: Callable[[str], Value]
+    item: Callable[[Value], Value]
+    """Returns the item at a position."""
     size: int
     """The most items that it can have, or a default capacity."""
     containers: tuple[Value, ...] = ()
@@ -53,11 +53,15 @@ class Source:
     """Attributes that are its items. They may be changed, but not replaced."""
 
 
+Position = Callable[[], str]
+"""Returns the Rust variable that counts the turns of a loop. A loop has one only if its body asks for it."""
+
+
 class Turn(NamedTuple):
     """One element of a generator."""
 
     element: Value
-    position: str
+    position: Position
     sources: list[Source]
     is_filtered: bool
 
@@ -170,10 +174,10 @@ def _of_dict(s: Scope, container: Value, view: str) -> Source:
         cause = f"RuntimeError: the {'set' if isinstance(of, t.Set) else 'dict'} grew during the loop"
         s.check(f"{sequences.length(s, container).code} == {count.code}", cause)
 
-    def item(at: str) -> Value:
+    def item(at: Value) -> Value:
         if view == "items":
-            return make_tuple([dicts.entry(s, container, part, at) for part in ("keys", "values")])
-        return dicts.entry(s, container, view, at)
+            return make_tuple([dicts.entry(s, container, part, at.atom) for part in ("keys", "values")])
+        return dicts.entry(s, container, view, at.atom)
 
     order = Order.DEFINED if s.frame.is_library else order_of(of)
     checks = (check_size,) if count.constant is UNKNOWN else ()
@@ -186,7 +190,7 @@ def of_value(s: Scope, value: Value) -> Source:
         return _of_dict(s, dicts.named(s, value), "keys")
     if isinstance(of := value.type, t.Text):
         text = s.let(value.code, of)
-        return Source(texts.length(s, text), partial(texts.character, s, text), of.size, is_reversible=True)
+        return Source(texts.length(s, text), lambda at: texts.character(s, text, at.atom), of.size, is_reversible=True)
     if value.items and all(each.place and each.place.root.kind == Kind.ATTRIBUTE for each in value.items):
         if not any(each.place and each.place.steps for each in value.items):
             items = value.items
@@ -195,15 +199,16 @@ def of_value(s: Scope, value: Value) -> Source:
             )
     container = sequences.indexable(s, value)
     of = sequences.type_of(container)
-    count, item = s.hold(sequences.length(s, container)), partial(sequences.load, s, container)
+    count = s.hold(sequences.length(s, container))
     is_plain = not s.is_object(of.item) and value.constant is UNKNOWN
-    return Source(count, item, of.size, (container,), True, iterator=f"{container.atom}.iter()" if is_plain else "")
+    iterator = f"{container.atom}.iter()" if is_plain else ""
+    return Source(count, lambda at: sequences.load(s, container, at.atom), of.size, (container,), True, (), iterator)
 
 
-def _one_of(s: Scope, attributes: tuple[Value, ...], at: str) -> Value:
+def _one_of(s: Scope, attributes: tuple[Value, ...], at: Value) -> Value:
     """Returns one of the containers that a loop names, as in `for side in (self.bids, self.asks)`."""
     heads = [f"{number} =>" for number in range(len(attributes) - 1)] + ["_ =>"]
-    return choose(s, [(head, [], each) for head, each in zip(heads, attributes, strict=True)], None, f"match {at}")
+    return choose(s, [(head, [], each) for head, each in zip(heads, attributes, strict=True)], None, f"match {at.atom}")
 
 
 def _range(s: Scope, bounds: list[Value]) -> Source:
@@ -212,7 +217,7 @@ def _range(s: Scope, bounds: list[Value]) -> Source:
         # The checker refuses a division by a literal zero, even where it never runs.
         step = s.let(step.code, t.INT)
     if step.constant is UNKNOWN:
-        s.require(f"{step.atom} != 0", "ValueError: the step of a range is zero")
+        s.require(f"{step.atom} != 0", ValueError, "the step of a range is zero")
     if UNKNOWN not in (start.constant, stop.constant, step.constant) and abs(start.constant - stop.constant) < 2**63:
         count = constant(s, len(range(start.constant, stop.constant, step.constant)))
     elif len(bounds) == 1:
@@ -221,33 +226,45 @@ def _range(s: Scope, bounds: list[Value]) -> Source:
         span, sign = numbers.strict(s, "-", stop, start).code, f"{step.atom}.signum()"
         steps = span if step.constant == 1 else f"({span} - {sign}) / {step.atom} + 1"
         count = s.let(f"if {span}.signum() == {sign} {{ {steps} }} else {{ 0 }}", t.INT)
-    offset = "" if start.constant == 0 else f"{start.atom} + "
-    scale = "" if step.constant == 1 else f" * {step.atom}"
+
+    def item(at: Value) -> Value:
+        offset = "" if start.constant == 0 else "{0} + "
+        scale = "" if step.constant == 1 else " * {2}"
+        return operation(offset + "{1}" + scale, t.INT, start, at, step) if offset or scale else at
+
     size = s.module.capacity if count.constant is UNKNOWN else count.constant
-    return Source(count, lambda at: Value(f"{offset}{at}{scale}", t.INT), size, is_reversible=True)
+    return Source(count, item, size, is_reversible=True)
 
 
 def _reversed(over: Source) -> Source:
     if not over.is_reversible:
         raise Unsupported("cannot reverse this: write `reversed(list(…))`")
-    return replace(over, item=lambda at: over.item(f"({over.count.atom} - 1 - {at})"), iterator="", is_reversible=False)
+
+    def item(at: Value) -> Value:
+        return over.item(operation("{} - 1 - {}", t.INT, over.count, at))
+
+    return replace(over, item=item, iterator="", is_reversible=False)
 
 
 def _pairs(s: Scope, over: Source) -> Source:
     if over.checks:
         raise Unsupported("`pairwise` needs a list here: write `list(…)`")
     count = s.let(f"{over.count.atom} - 1", t.INT)
-    return Source(count, lambda at: make_tuple([over.item(at), over.item(f"({at} + 1)")]), over.size, over.containers)
+
+    def pair(at: Value) -> Value:
+        return make_tuple([over.item(at), over.item(operation("{} + 1", t.INT, at))])
+
+    return Source(count, pair, over.size, over.containers)
 
 
 def _enumerated(s: Scope, over: Source, start: list[ast.expr]) -> Source:
     over = replace(over, is_reversible=False, iterator="")
     if not start:
-        return replace(over, item=lambda at: make_tuple([Value(at, t.INT), over.item(at)]))
+        return replace(over, item=lambda at: make_tuple([at, over.item(at)]))
     mark = len(s.writes)
     first = s.hold(integer(s, s.expr(start[0])), variables=True)
     _check_unchanged(over, s.writes[mark:])
-    return replace(over, item=lambda at: make_tuple([numbers.strict(s, "+", first, Value(at, t.INT)), over.item(at)]))
+    return replace(over, item=lambda at: make_tuple([numbers.strict(s, "+", first, at), over.item(at)]))
 
 
 def _zipped(s: Scope, nodes: list[ast.expr], strict: ast.expr | None) -> Source:
@@ -292,25 +309,31 @@ def _changed(container: Value) -> Unsupported:
 
 
 @contextlib.contextmanager
-def looping(s: Scope, over: Source, label: str = "", again: Target | None = None) -> Iterator[tuple[str, Value]]:
+def looping(s: Scope, over: Source, label: str = "", again: Target | None = None) -> Iterator[tuple[Position, Value]]:
     """Opens a loop, and yields the position and the item of a turn. A statement gives the target of `continue`."""
     at, mark, entry = s.temporary(), len(s.writes), s.flow
     roots = [each.place.root for each in over.containers if each.place]
+    first_read = len(s.reads)
+
+    def position() -> str:
+        s.reads.append(at)
+        return at
+
     with s.aside() as body, s.scope():
         with s.aside() as first:
             for check in over.checks:
                 check()
             if over.checks:
                 s.emit(f"if {at} == {over.count.atom} {{ break; }}")
-            item = over.item(at)
+            item = over.item(temporary(at, t.INT))
         for root in roots:
             objects.check_readable(s, root)
-        yield at, item
+        yield position, item
     writes = s.writes[mark:]
     if again is None:
         s.flow |= entry
         _check_generator(s, writes, entry)
-        if over.order == Order.UNKNOWN and any(write.path[0].startswith("state.") for write in writes):
+        if over.order == Order.UNKNOWN and any(s.is_attribute(write.path[0]) for write in writes):
             raise Unsupported(UNORDERED)
     for each in over.containers:
         # The variable of such a loop is the row itself, which must stay in place even if the loop ends.
@@ -321,7 +344,7 @@ def looping(s: Scope, over: Source, label: str = "", again: Target | None = None
     _check_unchanged(over, [s.writes[number] for number in repeated if number >= mark])
     # The body must not need the position, change the container, or lend the state to a method.
     is_changed = any(write.path[0] == root.code for write in writes for root in roots)
-    if over.iterator and not is_changed and not any(re.search(rf"\b{at}\b|\(state, ctx", line.text) for line in body):
+    if over.iterator and not is_changed and {at, STATE}.isdisjoint(s.reads[first_read:]):
         turns, first = over.iterator, [Line(f"let {item.code}: {item.type.rust} = *{at};", s.location)]
     else:
         turns = f"0i64..{over.count.atom}{' + 1' if over.checks else ''}"
@@ -349,15 +372,15 @@ def each(
         is_keyed = is_built and isinstance(node, ast.SetComp | ast.DictComp)
         if not (is_keyed or isinstance(node, ast.GeneratorExp | ast.ListComp)):
             over = of_value(s, node) if isinstance(node, Value) else source(s, node)
-            at, item = opened.enter_context(looping(s, over, label))
-            yield Turn(item, at, [over], False)
+            position, item = opened.enter_context(looping(s, over, label))
+            yield Turn(item, position, [over], False)
             return
         assert isinstance(node, ast.GeneratorExp | ast.ListComp | ast.SetComp | ast.DictComp)
         _refuse_early_reads(node.generators)
         sources = []
         for clause in node.generators:
             sources.append(source(s, clause.iter))
-            at, item = opened.enter_context(looping(s, sources[-1], label))
+            position, item = opened.enter_context(looping(s, sources[-1], label))
             label = ""
             with s.at(clause.target):
                 opened.enter_context(s.binding(clause.target, item, is_private=True))
@@ -369,7 +392,7 @@ def each(
             element = make_tuple(s.operands([node.key, node.value], want.parts if want else ()))
         else:
             element = s.expr(node.elt, want)
-        yield Turn(element, at, sources, any(clause.ifs for clause in node.generators))
+        yield Turn(element, position, sources, any(clause.ifs for clause in node.generators))
 
 
 def _refuse_early_reads(clauses: list[ast.comprehension]) -> None:

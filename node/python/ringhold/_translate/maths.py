@@ -13,8 +13,8 @@ from functools import partial
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import decimals, numbers, texts, times
-from .code import UNKNOWN, Code, Value
-from .numbers import DOMAIN, RANGE
+from .code import UNKNOWN, Code, Value, postfix
+from .numbers import DOMAIN, OUTSIDE_DOMAIN, RANGE
 from .values import by_case, constant, integer, make_tuple, may_be_integer, number, present, real, truth
 
 _ROUNDINGS = {
@@ -26,13 +26,13 @@ _ROUNDINGS = {
 
 
 def _plain(method: str, c: Code, x: Value, result: t.Type = t.FLOAT) -> Value:
-    return replace(c.pure(f"{real(c, x).atom}.{method}()", result), is_float=True)
+    return replace(c.pure(postfix("{}.{}()", result, real(c, x), method)), is_float=True)
 
 
 def _guarded(method: str, invalid: str, c: Code, x: Value) -> Value:
     """Faults if `invalid`, which follows the argument, is true. It never is for NaN."""
     x = c.hold(real(c, x))
-    c.require(f"!({x.atom}{invalid})", DOMAIN)
+    c.require(f"!({x.atom}{invalid})", ValueError, OUTSIDE_DOMAIN)
     return _plain(method, c, x)
 
 
@@ -123,13 +123,13 @@ def _pow(c: Code, base: Value, exponent: Value) -> Value:
 def _arc(is_sine: bool, c: Code, x: Value) -> Value:
     """Translates `asin` or `acos`."""
     own = c.hold(real(c, x)).atom
-    c.require(f"!({own}.abs() > 1.0)", DOMAIN)
+    c.require(f"!({own}.abs() > 1.0)", ValueError, OUTSIDE_DOMAIN)
     other = c.let(f"(-{own}).mul_add({own}, 1.0).sqrt()", t.FLOAT).code
     return replace(c.let(f"{own}.atan2({other})" if is_sine else f"{other}.atan2({own})", t.FLOAT), is_float=True)
 
 
 def _atan2(c: Code, y: Value, x: Value) -> Value:
-    return c.pure(f"{_signed(c, y).atom}.atan2({_signed(c, x).code})", t.FLOAT)
+    return c.pure(postfix("{}.atan2({.code})", t.FLOAT, _signed(c, y), _signed(c, x)))
 
 
 def _fmod(c: Code, x: Value, y: Value) -> Value:
@@ -142,7 +142,7 @@ def _fmod(c: Code, x: Value, y: Value) -> Value:
 def _copysign(c: Code, size: Value, sign: Value) -> Value:
     size, sign = real(c, size), c.hold(_signed(c, sign))
     c.check(f"!{sign.atom}.is_nan()", "ValueError: the sign of a NaN differs between devices")
-    return c.pure(f"py_copysign({size.code}, {sign.code})", t.FLOAT)
+    return c.pure(postfix("py_copysign({.code}, {.code})", t.FLOAT, size, sign))
 
 
 def _scaled(factor: float, c: Code, x: Value) -> Value:

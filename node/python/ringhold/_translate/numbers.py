@@ -10,11 +10,13 @@ from typing import Any
 
 from .._schema import types as t
 from .._schema.source import Unsupported
-from .code import UNKNOWN, Code, Value
+from .code import UNKNOWN, Code, Value, exception_cause, operation, postfix
 from .values import INEXACT, OVERFLOW, constant, convert, exactly_real, may_be_integer, number, real
 
-BY_ZERO = "ZeroDivisionError: division by zero"
-DOMAIN = "ValueError: math domain error"
+_BY_ZERO = "division by zero"
+BY_ZERO = exception_cause(ZeroDivisionError, _BY_ZERO)
+OUTSIDE_DOMAIN = "math domain error"
+DOMAIN = exception_cause(ValueError, OUTSIDE_DOMAIN)
 RANGE = "OverflowError: math range error"
 
 _FOLDED: dict[str, Callable[[Any, Any], Any]] = {
@@ -48,7 +50,7 @@ def folded(c: Code, op: str, left: Value, right: Value) -> Value | None:
 
 def binary(c: Code, op: str, left: Value, right: Value) -> Value:
     if op in ("&", "|", "^") and t.BOOL in left.type.members and t.BOOL in right.type.members:
-        return c.pure(f"{convert(c, left, t.BOOL).atom} {op} {convert(c, right, t.BOOL).atom}", t.BOOL)
+        return c.pure(operation("{} {} {}", t.BOOL, convert(c, left, t.BOOL), op, convert(c, right, t.BOOL)))
     a, b = number(c, left), number(c, right)
     is_fraction = op == "**" and b.constant is not UNKNOWN and b.constant < 0
     if t.FLOAT in (a.type, b.type) and may_be_integer(c, a) and may_be_integer(c, b) and not is_fraction:
@@ -80,14 +82,14 @@ def negative(c: Code, value: Value) -> Value:
     value = number(c, value)
     if value.type != t.FLOAT:
         return strict(c, "-", constant(c, 0), value)
-    return replace(c.pure(f"-{value.atom}", t.FLOAT), is_float=value.is_float)
+    return replace(c.pure(operation("-{}", t.FLOAT, value)), is_float=value.is_float)
 
 
 def absolute(c: Code, value: Value) -> Value:
     value = c.hold(number(c, value))
     if value.type == t.INT:
         c.check(f"{value.atom} != i64::MIN", OVERFLOW)
-    return c.pure(f"{value.atom}.abs()", value.type)
+    return c.pure(postfix("{}.abs()", value.type, value))
 
 
 def multiply_add(c: Code, a: Value, b: Value, addend: Value) -> Value:
@@ -105,7 +107,7 @@ def whole(c: Code, rounded: str) -> Value:
     c.check(
         f"{value.code} >= {-(2.0**63)} && {value.code} < {2.0**63}", "OverflowError: the float is no 64-bit integer"
     )
-    return Value(f"{value.code} as i64", t.INT)
+    return operation("{} as i64", t.INT, value)
 
 
 def float_power(c: Code, base: Value, exponent: Value) -> Value:
@@ -125,7 +127,7 @@ def _divides(c: Code, divisor: Value) -> bool:
     if may_be_zero := divisor.constant is UNKNOWN or divisor.constant == 0:
         c.may_fault(BY_ZERO, "fault_division_by_zero")
         if c.catcher(ZeroDivisionError):
-            c.require(f"{divisor.atom} != {'0.0' if divisor.type == t.FLOAT else 0}", BY_ZERO)
+            c.require(f"{divisor.atom} != {'0.0' if divisor.type == t.FLOAT else 0}", ZeroDivisionError, _BY_ZERO)
     return may_be_zero
 
 
@@ -136,17 +138,17 @@ def _of_floats(c: Code, op: str, a: Value, b: Value) -> Value:
         # Only the division of integers faults in Rust.
         c.emit(f"if {b.atom} == 0.0 {{ let _ = 1 / ({b.atom} as i64); }}")
     if op in ("//", "%"):
-        return c.pure(f"{'py_mod' if op == '%' else 'py_floor_div'}({a.code}, {b.code})", t.FLOAT)
+        return c.pure(postfix("{}({.code}, {.code})", t.FLOAT, "py_mod" if op == "%" else "py_floor_div", a, b))
     if op not in ("+", "-", "*", "/"):
         raise Unsupported(f"`{op}` needs integers: write `int(…)`")
-    return c.pure(f"{a.atom} {op} {b.atom}", t.FLOAT)
+    return c.pure(operation("{} {} {}", t.FLOAT, a, op, b))
 
 
 def _of_integers(c: Code, op: str, a: Value, b: Value) -> Value:
     if op in _STRICT:
         return strict(c, op, a, b)
     if op in ("&", "|", "^"):
-        return c.pure(f"{a.atom} {op} {b.atom}", t.INT)
+        return c.pure(operation("{} {} {}", t.INT, a, op, b))
     a, b = c.hold(a), c.hold(b)
     if op in ("//", "%"):
         return _floored(c, op, a, b)
@@ -156,7 +158,7 @@ def _of_integers(c: Code, op: str, a: Value, b: Value) -> Value:
     if op == "**":
         return strict(c, "*", a, a) if b.constant == 2 else c.unwrap(f"py_pow({a.code}, {b.code})", t.INT, OVERFLOW)
     if op == ">>":
-        return c.pure(f"{a.atom} >> {b.atom}.min(63)", t.INT)
+        return c.pure(operation("{} >> {}.min(63)", t.INT, a, b))
     shifted = c.let(f"{a.atom} << {b.atom}.min(63)", t.INT)
     c.check(f"{a.atom} == 0 || ({b.atom} < 64 && {shifted.code} >> {b.atom}.min(63) == {a.atom})", OVERFLOW)
     return shifted
@@ -164,7 +166,7 @@ def _of_integers(c: Code, op: str, a: Value, b: Value) -> Value:
 
 def _floored(c: Code, op: str, a: Value, b: Value) -> Value:
     if not _divides(c, b) and b.constant > 0:
-        return c.pure(f"{a.atom}.{'rem' if op == '%' else 'div'}_euclid({b.code})", t.INT)
+        return c.pure(postfix("{}.{}_euclid({.code})", t.INT, a, "rem" if op == "%" else "div", b))
     if b.constant == 0:
         # The checker refuses a division by a literal zero, even where it never runs.
         b = c.let(b.code, t.INT)

@@ -20,7 +20,7 @@ from dataclasses import replace
 
 from .._schema import types as t
 from .._schema.source import Consequence, Unsupported
-from .code import UNKNOWN, Code, Value, at_place
+from .code import UNKNOWN, Code, Value, at_place, loaded, temporary
 from .inference import grown
 from .places import (
     ITEM,
@@ -57,11 +57,12 @@ def named(c: Code, value: Value) -> Value:
         code = convert(c, replace(value, sources=()), of).code
     c.lines += lines
     code = c.let(code, of).code if lines or not isinstance(of, t.List) else c.module.constant(code, of)
-    return unchanging(Value(code, of))
+    return unchanging(temporary(code, of))
 
 
 def unchanging(value: Value) -> Value:
     """Gives a place to a Rust constant, or to a variable that is only read."""
+    assert value.is_name
     return at_place(Place(Root("the constant", value.code, value.type, Kind.CONSTANT)), value.type)
 
 
@@ -74,6 +75,7 @@ def held(c: Code, value: Value) -> Value:
 
 def in_place(c: Code, value: Value) -> Value:
     """Gives a place to a mutable temporary that shares nothing, without copying it."""
+    assert value.is_name
     c.roots[value.code] = Root("this value", value.code, value.type, Kind.VARIABLE)
     return at_place(Place(c.roots[value.code]), value.type)
 
@@ -84,7 +86,7 @@ def part(c: Code, whole: Value, step: Step) -> Value:
     place = whole.place.then(step)
     if c.is_object(place.type):
         return at_place(place, place.type)
-    return c.let(place.code(), place.type) if step.name == ITEM else Value(place.code(), place.type)
+    return c.let(place.code(), place.type) if step.name == ITEM else loaded(place)
 
 
 def item_sources(c: Code, container: Value) -> tuple[Source, ...]:
@@ -293,7 +295,7 @@ def _propagate(c: Code, place: Place, step: tuple[Step, ...], effect: Effect) ->
     for fact in c.facts(Is.LINKED, variable):
         link, own = variable.links[fact.source.path]
         with c.block(f"if {variable.tag} == {link}"):
-            copy = convert(c, Value(variable.code, variable.type), own.type).code
+            copy = convert(c, loaded(Place(variable)), own.type).code
             c.emit(f"{own.code(is_mutable=True)} = {copy};")
     paths = [target.path for _, target in c.resolved(place)]
     for path in dict.fromkeys([place.path, *paths]):
@@ -305,7 +307,7 @@ def _propagate(c: Code, place: Place, step: tuple[Step, ...], effect: Effect) ->
                 link, own = other.links[fact.source.path]
                 widen(c, Place(other), inner(own.type))
                 with c.block(f"if {other.tag} == {link}"):
-                    c.emit(f"{other.code} = {convert(c, Value(own.code(), own.type), other.type).code};")
+                    c.emit(f"{other.code} = {convert(c, loaded(own), other.type).code};")
                 c.wrote(Write((other.code, *inner_paths[0], *(each.name for each in step)), effect, changed))
     for fact in c.facts(Is.LOOSE):
         is_near = not fact.source.is_known or any(is_within(path, fact.source.path) for path in paths)

@@ -9,7 +9,7 @@ from functools import partial
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import compare
-from .code import UNKNOWN, Mismatch, Value
+from .code import UNKNOWN, Mismatch, Value, operation, temporary
 from .expressions import lazily
 from .scope import Scope, stored_names
 from .values import MIXED, Arm, as_tuple, by_case, choose, constant, items_of, may_be_integer, truth
@@ -41,7 +41,7 @@ def test(s: Scope, pattern: ast.pattern, value: Value) -> Value:
 def _is(s: Scope, wanted: bool | None, member: Value) -> Value:
     if wanted is None or member.type != t.BOOL:
         return constant(s, wanted is None and member.type == t.NONE)
-    return truth(s, member) if wanted else Value(f"!{member.atom}", t.BOOL)
+    return truth(s, member) if wanted else operation("!{}", t.BOOL, member)
 
 
 def _test_parts(s: Scope, pattern: ast.pattern, member: Value) -> Value:
@@ -93,7 +93,7 @@ def can_match(s: Scope, pattern: ast.pattern, value: Value) -> bool:
 
 def _fits(s: Scope, pattern: ast.pattern, member: t.Type) -> bool:
     with s.aside():
-        parts = _parts(s, pattern, Value("it", member))
+        parts = _parts(s, pattern, temporary("it", member))
     return parts is not None and all(can_match(s, *part) for part in parts)
 
 
@@ -164,7 +164,7 @@ def covered(s: Scope, pattern: ast.pattern, of: t.Type) -> set[Hashable]:
     found: set[Hashable] = set()
     for member in of.members:
         with s.aside():
-            parts = _parts(s, pattern, Value("it", member))
+            parts = _parts(s, pattern, temporary("it", member))
         if parts is not None and all(possibilities(v.type) <= covered(s, each, v.type) for each, v in parts):
             found |= possibilities(member)
     return found

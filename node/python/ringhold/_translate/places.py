@@ -12,6 +12,8 @@ from .._schema import types as t
 Path = tuple[str, ...]
 """The Rust name of a root, followed by field names and `ITEM`s. It stands for a place with any indexes."""
 ITEM = "[]"
+STATE = "state"
+"""The Rust name of the whole state."""
 
 
 class Kind(enum.Enum):
@@ -74,7 +76,12 @@ class Place:
     @property
     def is_borrowed(self) -> bool:
         """Whether Rust reaches it through a reference that a method returns."""
-        return self.code().startswith("(*match")
+        of = self.root.type
+        for step in self.steps:
+            if isinstance(of, t.Option) or (step.name == ITEM and not isinstance(of, t.List)):
+                return True
+            of = part_type(of, step.name)
+        return False
 
     def then(self, *steps: Step) -> Place:
         return replace(self, steps=self.steps + steps)
@@ -96,6 +103,11 @@ class Place:
                 code = _found(f"{code}.{'value_at' if isinstance(of, t.Dict) else 'get'}{suffix}({step.at})")
             of = part_type(of, step.name)
         return unwrapped() if is_unwrapped else code
+
+
+def attribute_code(name: str) -> str:
+    """Returns the Rust name of an attribute of the actor."""
+    return f"{STATE}.{t.identifier(name)}"
 
 
 def _found(option: str) -> str:

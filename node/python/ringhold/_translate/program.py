@@ -17,10 +17,11 @@ from .._schema.classes import ActorClass, Message, describe, read_signature, typ
 from .._schema.source import Location, Problems, Unsupported, blamed, blamed_on, location_of
 from ..errors import SourceError
 from . import decimals, declarations, effects, functions, helpers, layouts_file, numbers, required, sequences, times
-from .code import NOTHING, Code, Names, Site, Value, plain
+from .code import NOTHING, Code, Names, Site, plain, temporary
 from .edits import Edits
 from .functions import Function
 from .layouts_file import Layout
+from .places import attribute_code
 from .values import OVERFLOW, literal
 
 _T = TypeVar("_T", bound=t.Type)
@@ -207,6 +208,8 @@ class Module:
         sizes = [part.size for _, of in self.actor.state for part in of.walk() if _is_growing(part)]
         self.capacity = max([capacities.ENTRIES, *sizes])
         """The default size of a collection in a variable."""
+        self.attributes = frozenset(attribute_code(name) for name, _ in self.actor.state)
+        """The Rust names of the attributes."""
         self.learned: dict[Hashable, t.Type] = {}
         """What a pass has found out too late: the types of variables, and which dataclasses are changed."""
         self.is_translated = False
@@ -394,7 +397,7 @@ class Module:
             if replies:
                 result = NOTHING if signature.result == t.NONE else c.let(call, signature.result)
                 if variant.asked:
-                    effects.reply(c, result, variant.asked.actor, Value(names[-1], variant.fields[-1][1]))
+                    effects.reply(c, result, variant.asked.actor, temporary(names[-1], variant.fields[-1][1]))
                 else:
                     effects.reply(c, result, self.actor, None, variant.message)
         return [line.text for line in c.lines]

@@ -13,7 +13,7 @@ from .._schema import types as t
 from .._schema.source import Unsupported
 from . import regex_programs, texts
 from .arguments import bind
-from .code import UNKNOWN, Mismatch, Value
+from .code import UNKNOWN, Mismatch, Value, operation
 from .scope import Scope
 from .values import add, constant, convert, empty, items_of, local, make_entries, make_record, make_tuple, variable_type
 
@@ -95,7 +95,7 @@ def _search(s: Scope, pattern: re.Pattern[str], text: Value, start: str, mode: s
 
 
 def _between(s: Scope, text: Value, start: str, end: str) -> Value:
-    return texts.cut(s, text, Value(f"{start} as i64", t.INT), Value(f"{end} as i64", t.INT))
+    return texts.cut(s, text, operation("{} as i64", t.INT, start), operation("{} as i64", t.INT, end))
 
 
 def _group(s: Scope, text: Value, spans: str, number: int) -> Value:

@@ -15,9 +15,9 @@ from .._schema.classes import Signature, own_members, visible_names
 from .._schema.source import Consequence, Location, Unsupported, blamed, location_of
 from .._schema.trees import tree_of
 from . import objects, sequences
-from .code import UNKNOWN, Code, Target, Value, at_place
+from .code import UNKNOWN, Code, Target, Value, at_place, loaded, operation
 from .inference import grown
-from .places import Kind, Place, Root
+from .places import Kind, Place, Root, attribute_code
 from .values import as_tuple, constant, items_of, present, storable, variable_type
 
 if TYPE_CHECKING:
@@ -132,12 +132,12 @@ class Scope(Code):
     def seconds(self, reader: FunctionType | None = None) -> Value:
         """Translates `time.time()`."""
         self.read_clock(reader)
-        return Value("ctx.now_us() as f64 / 1e6", t.FLOAT, is_float=True)
+        return replace(operation("ctx.now_us() as f64 / 1e6", t.FLOAT), is_float=True)
 
     def take_parameter(self, parameter: Root, *, is_changed: bool) -> None:
         self.is_self_contained = False
         if is_changed:
-            self.module.learn((self.frames[0].key, "changes", parameter.code.strip("(*)")), parameter.type)
+            self.module.learn((self.frames[0].key, "changes", parameter.code), parameter.type)
             raise Consequence
 
     @contextlib.contextmanager
@@ -171,11 +171,10 @@ class Scope(Code):
             raise Consequence
         if not (of := dict(actor.state).get(name)):
             return None
-        code = f"state.{t.identifier(name)}"
+        code = attribute_code(name)
         root = self.roots.setdefault(code, Root(f"`self.{name}`", code, of, Kind.ATTRIBUTE))
         self.reads.append(code)
-        value = at_place(Place(root), of)
-        return value if self.is_object(of) else replace(value, place=None)
+        return (at_place if self.is_object(of) else loaded)(Place(root), of)
 
     def static(self, node: ast.expr) -> Any:
         """Returns the object that a global name or one of its attributes stands for, or else `UNKNOWN`."""
@@ -226,7 +225,7 @@ class Scope(Code):
     def value_of(self, variable: Root) -> Value:
         objects.check_readable(self, variable)
         self.reads.append(variable.code)
-        return Value(variable.code, variable.type, place=Place(variable) if self.is_object(variable.type) else None)
+        return (at_place if self.is_object(variable.type) else loaded)(Place(variable), variable.type)
 
     def declare(self, name: str, of: t.Type, *, is_inferred: bool, where: Hashable = None) -> Root:
         """Declares a variable. `where` tells apart the variables of loops that have the same name."""
@@ -270,7 +269,7 @@ class Scope(Code):
         if isinstance(value.type, t.List | t.Vector | t.Deque):
             whole = sequences.indexable(self, value)
             size = sequences.length(self, whole).atom
-            self.require(f"{size} == {count}", f"ValueError: cannot unpack this number of values into {count} names")
+            self.require(f"{size} == {count}", ValueError, f"cannot unpack this number of values into {count} names")
             items = (sequences.load(self, whole, constant(self, at).code) for at in range(count))
             return tuple(self.hold(item, variables=True) for item in items)
         if not isinstance(value.type, t.Tuple) or len(value.type.items) != count:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import inference, objects
-from .code import NOTHING, UNKNOWN, Code, Mismatch, Value
+from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, exception_cause, loaded, operation
 from .places import ITEM, Place, Step, inside
 from .values import (
     add,
@@ -27,7 +27,8 @@ from .values import (
     variable_type,
 )
 
-OUTSIDE = "IndexError: index out of range"
+_OUTSIDE = "index out of range"
+OUTSIDE = exception_cause(IndexError, _OUTSIDE)
 _METHODS = "`append`, `clear`, `copy`, `count`, `extend`, `index`, `insert`, `pop`, `remove`, `reverse` and `sort`"
 
 
@@ -63,7 +64,7 @@ def length(c: Code, value: Value) -> Value:
         raise Mismatch(f"`len` of `{value.type}` is not supported: use it on a collection or on text")
     if not value.code:
         return constant(c, len(value.constant if value.items is None else value.items))
-    return Value(f"{c.hold(value).atom}.len() as i64", t.INT)
+    return operation("{}.len() as i64", t.INT, c.hold(value))
 
 
 def from_end(c: Code, index: Value, size: Value) -> str:
@@ -74,7 +75,7 @@ def from_end(c: Code, index: Value, size: Value) -> str:
     return c.let(f"if {index.atom} < 0 {{ {index.atom} + {size.atom} }} else {{ {index.code} }}", t.INT).code
 
 
-def position(c: Code, container: Value, index: Value, cause: str = OUTSIDE) -> str:
+def position(c: Code, container: Value, index: Value, detail: str = _OUTSIDE) -> str:
     """Returns the position of an item. It may still be outside a list of plain values that keeps its length."""
     size, of = length(c, container), type_of(container)
     is_caught = c.catcher(IndexError) is not None
@@ -84,7 +85,7 @@ def position(c: Code, container: Value, index: Value, cause: str = OUTSIDE) -> s
         return str(index.constant % size.constant)
     at = from_end(c, index, size)
     if not isinstance(of, t.List) or c.is_object(of.item) or is_caught:
-        c.require(f"{at} >= 0 && {at} < {size.atom}", cause)
+        c.require(f"{at} >= 0 && {at} < {size.atom}", IndexError, detail)
     else:
         c.may_fault(OUTSIDE, "fault_index_out_of_bounds")
     return at
@@ -110,7 +111,7 @@ def subscript(c: Code, value: Value, index: Value) -> Value:
 
 def raw(container: Value, at: str) -> Value:
     """Returns a copy of an item, without regard to its identity."""
-    return Value(item_place(container, at).code(), type_of(container).item)
+    return loaded(item_place(container, at), type_of(container).item)
 
 
 def bounds(c: Code, size: Value, start: Value, stop: Value) -> tuple[str, str]:
@@ -324,8 +325,8 @@ def method(c: Code, value: Value, name: str, arguments: list[Value], want: t.Typ
         case "rotate", [*steps] if is_deque and len(steps) < 2:
             c.library("rotate", container, *steps)
         case ("pop", []) | ("popleft", []) if is_deque or name == "pop":
-            cause = f"IndexError: pop from {'an empty deque' if is_deque else 'empty list'}"
-            at = position(c, container, constant(c, -1 if name == "pop" else 0), cause)
+            detail = f"pop from {'an empty deque' if is_deque else 'empty list'}"
+            at = position(c, container, constant(c, -1 if name == "pop" else 0), detail)
             return take(c, container, at, is_dropped=want == t.NONE, method="pop_last" if name == "pop" else "pop")
         case "pop", [index] if not is_deque:
             return take(c, container, position(c, container, index), is_dropped=want == t.NONE)

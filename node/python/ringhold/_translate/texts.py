@@ -8,7 +8,7 @@ from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import sequences
-from .code import UNKNOWN, Code, Mismatch, Value
+from .code import UNKNOWN, Code, Mismatch, Value, chained, operation, temporary
 from .values import by_case, by_member, constant, integer, items_of, joined_text
 
 _JOINED_BYTES_MAX = 1024
@@ -145,7 +145,7 @@ def subscript(c: Code, text: Value, index: Value) -> Value:
     text = c.hold(_text(c, text))
     count = length(c, text)
     at = sequences.from_end(c, index, count)
-    c.require(f"{at} >= 0 && {at} < {count.atom}", "IndexError: string index out of range")
+    c.require(f"{at} >= 0 && {at} < {count.atom}", IndexError, "string index out of range")
     return character(c, text, at)
 
 
@@ -171,14 +171,14 @@ def _join(c: Code, separator: Value, items: Value) -> Value:
         c.check(f"({at} == 0 || {name}.push_str({separator.code})) && {name}.push_str({item.code})", made.overflow)
     c.emit(f'let mut {name}: {made.rust} = "";')
     c.lines += lines
-    return Value(name, made)
+    return temporary(name, made)
 
 
 def _test(c: Code, text: Value, name: str) -> Value:
     forbidden, required = _TESTS[name]
     found = _call(c, "classes", text, t.INT).code
     c.check(f"{found} & {forbidden} != 0 || {found} & {_NOT_ASCII} == 0", f"ValueError: `{name}` knows only ASCII")
-    return c.pure(f"{found} & {forbidden} == 0 && {found} & {required} != 0", t.BOOL)
+    return c.pure(operation("{0} & {1} == 0 && {0} & {2} != 0", t.BOOL, found, forbidden, required))
 
 
 def order(c: Code, op: str, a: Value, b: Value) -> Value:
@@ -208,7 +208,7 @@ def method(c: Code, text: Value, name: str, arguments: list[Value]) -> Value:
     match arguments:
         case [part] if name in ("startswith", "endswith"):
             parts = items_of(c, c.hold(part)) if isinstance(part.type, t.Tuple) else arguments
-            return c.pure(" || ".join([has(c, text, each, name).code for each in parts]) or "false", t.BOOL)
+            return c.pure(chained("||", [has(c, text, each, name) for each in parts] or [constant(c, False)]))
         case [items] if name == "join":
             return _join(c, text, items)
         case [] if name in _SIDES:
@@ -221,7 +221,7 @@ def method(c: Code, text: Value, name: str, arguments: list[Value]) -> Value:
         case [] if name in _TESTS:
             return _test(c, text, name)
         case [] if name == "isascii":
-            return c.pure(f"{_call(c, 'classes', text, t.INT).code} & {_NOT_ASCII} == 0", t.BOOL)
+            return c.pure(operation("{} & {} == 0", t.BOOL, _call(c, "classes", text, t.INT), _NOT_ASCII))
         case _ if name in _IN_LIBRARY:
             return c.library(name, text, *(_argument(c, each) for each in arguments))
     if name == "encode":

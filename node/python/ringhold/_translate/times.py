@@ -7,8 +7,8 @@ import datetime as dt
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import numbers
-from .code import UNKNOWN, Code, Mismatch, Value
-from .values import MICROSECOND, constant, integer, items_of, number, present
+from .code import Code, Mismatch, Value, operation, postfix
+from .values import MICROSECOND, constant, integer, integer_literal, items_of, number, present
 
 OUT_OF_RANGE = "OverflowError: date value out of range"
 _SECOND, _DAY = 10**6, 86_400 * 10**6
@@ -43,18 +43,19 @@ def is_time(value: Value) -> bool:
 
 
 def micros(value: Value) -> Value:
-    known = value.constant // MICROSECOND if isinstance(value.constant, dt.timedelta) else UNKNOWN
-    return Value(f"{value.atom}.as_micros()" if known is UNKNOWN else f"{known}i64", t.INT, known)
+    if isinstance(value.constant, dt.timedelta):
+        return integer_literal(value.constant // MICROSECOND, t.INT)
+    return postfix("{}.as_micros()", t.INT, value)
 
 
 def duration(length: Value) -> Value:
-    return Value(f"Duration::from_micros({length.code})", t.DELTA)
+    return postfix("Duration::from_micros({.code})", t.DELTA, length)
 
 
 def _timestamp(c: Code, since_1970: Value) -> Value:
-    at = c.hold(since_1970).code
-    c.check(f"{at} >= {_FIRST} && {at} <= {_LAST}", OUT_OF_RANGE)
-    return Value(f"Timestamp::from_micros({at})", t.TIME)
+    at = c.hold(since_1970)
+    c.check(f"{at.code} >= {_FIRST} && {at.code} <= {_LAST}", OUT_OF_RANGE)
+    return from_micros(c, at)
 
 
 def binary(c: Code, op: str, left: Value, right: Value) -> Value:
@@ -78,12 +79,12 @@ def binary(c: Code, op: str, left: Value, right: Value) -> Value:
 
 def _whole_days(value: Value) -> Value:
     if value.type == t.DELTA:
-        return duration(Value(f"{micros(value).atom}.div_euclid({_DAY}) * {_DAY}", t.INT))
+        return duration(operation("{0}.div_euclid({1}) * {1}", t.INT, micros(value), _DAY))
     return midnight(value) if value.type == t.DATE else value
 
 
 def midnight(date: Value) -> Value:
-    return Value(f"{date.atom}.midnight()", t.TIME)
+    return postfix("{}.midnight()", t.TIME, date)
 
 
 def _divided(c: Code, a: Value, b: Value) -> Value:
@@ -106,7 +107,7 @@ def _date(c: Code, value: Value) -> Value:
 
 
 def from_micros(c: Code, since_1970: Value) -> Value:
-    return Value(f"Timestamp::from_micros({since_1970.code})", t.TIME)
+    return postfix("Timestamp::from_micros({.code})", t.TIME, since_1970)
 
 
 def fields(c: Code, value: Value) -> list[Value]:
@@ -139,7 +140,7 @@ def _from_float(c: Code, amount: Value, unit: int) -> Value:
     """Like CPython, scales the whole part exactly and the fraction as a float, and rounds a half to even."""
     exact = numbers.strict(c, "*", numbers.whole(c, f"{amount.atom}.trunc()"), constant(c, unit))
     scaled = c.let(f"({amount.atom} - {amount.atom}.trunc()) * {float(unit)}", t.FLOAT).code
-    total = numbers.strict(c, "+", exact, Value(f"{scaled} as i64", t.INT))
+    total = numbers.strict(c, "+", exact, operation("{} as i64", t.INT, scaled))
     rest = c.let(f"{scaled} - {scaled}.trunc()", t.FLOAT).code
     is_kept = f"{rest}.abs() == 0.5 && {total.code} & 1 == 0"
     return numbers.strict(c, "+", total, c.let(f"if {is_kept} {{ 0 }} else {{ {rest}.round() as i64 }}", t.INT))
@@ -151,17 +152,17 @@ def attribute(c: Code, value: Value, name: str) -> Value:
     if name not in (known := _ATTRIBUTES[value.type]):
         raise Mismatch(f"`{value.type}.{name}` is not supported: use {_OFFERED[value.type]}")
     unit, wraps_at = known[name]
-    code = f"{micros(value).atom}.div_euclid({unit})"
-    return c.pure(f"{code}.rem_euclid({wraps_at})" if wraps_at else code, t.INT)
+    units = postfix("{}.div_euclid({})", t.INT, micros(value), unit)
+    return c.pure(postfix("{}.rem_euclid({})", t.INT, units, wraps_at) if wraps_at else units)
 
 
 def method(c: Code, value: Value, name: str) -> Value:
     if (value.type, name) in ((t.DELTA, "total_seconds"), (t.TIME, "timestamp")):
         return numbers.binary(c, "/", micros(value), constant(c, _SECOND))
     if value.type != t.DELTA and name in ("weekday", "isoweekday"):
-        return c.pure(f"{_date(c, value).atom}.weekday() + {int(name == 'isoweekday')}", t.INT)
+        return c.pure(operation("{}.weekday() + {}", t.INT, _date(c, value), int(name == "isoweekday")))
     if value.type != t.DELTA and name == "toordinal":
-        return c.pure(f"{_days(c, value).code} + {t.EPOCH.toordinal()}", t.INT)
+        return c.pure(operation("{} + {}", t.INT, _days(c, value), t.EPOCH.toordinal()))
     if value.type != t.DELTA and name == "isoformat":
         return c.library("date_text" if value.type == t.DATE else "time_text", value)
     if (value.type, name) == (t.TIME, "date"):

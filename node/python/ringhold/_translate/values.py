@@ -10,6 +10,7 @@ import collections
 import datetime as dt
 import decimal
 import enum
+import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
@@ -19,7 +20,21 @@ from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import inference
-from .code import NOTHING, UNKNOWN, Code, Line, Mismatch, Value, at_place, quoted
+from .code import (
+    NOTHING,
+    UNKNOWN,
+    Code,
+    Line,
+    Mismatch,
+    Precedence,
+    Value,
+    at_place,
+    composed,
+    operation,
+    postfix,
+    quoted,
+    temporary,
+)
 from .places import SOMEWHERE, Place, Step, inside
 
 OVERFLOW = "OverflowError: the number does not fit into 64 bits"
@@ -38,14 +53,13 @@ def _constant(c: Code, value: Any, name: str) -> Value:
     if value is None:
         return NOTHING
     if cls is bool:
-        return Value(str(value).lower(), t.BOOL)
+        return Value(str(value).lower(), t.BOOL, precedence=Precedence.NAME)
     if cls is int:
         if value not in t.INT.range and value not in t.U64.range:
             raise Unsupported("this integer does not fit into 64 bits: write a float")
-        return _integer(value, t.INT if value in t.INT.range else t.U64)
+        return integer_literal(value, t.INT if value in t.INT.range else t.U64)
     if cls is float:
-        special = {"inf": "f64::INFINITY", "-inf": "f64::NEG_INFINITY", "nan": "f64::NAN"}
-        return Value(special.get(repr(value), f"{value!r}f64"), t.FLOAT)
+        return _float(value)
     if cls is str:
         return _text(value)
     if cls is decimal.Decimal:
@@ -54,13 +68,13 @@ def _constant(c: Code, value: Any, name: str) -> Value:
         except OverflowError as error:
             raise Unsupported(f"{error}: write such a decimal as text, or use `None` for no limit") from None
     if cls is dt.timedelta:
-        return Value(f"Duration::from_micros({convert(c, constant(c, value // MICROSECOND), t.INT).code})", t.DELTA)
+        return postfix("Duration::from_micros({.code})", t.DELTA, convert(c, constant(c, value // MICROSECOND), t.INT))
     if cls is dt.datetime:
         if value.tzinfo != dt.UTC:
             raise Unsupported(f"{name} is not in UTC: give it `tzinfo=UTC`, or use `astimezone(UTC)`")
-        return Value(f"Timestamp::from_micros({(value - t.EPOCH) // MICROSECOND}i64)", t.TIME)
+        return postfix("Timestamp::from_micros({}i64)", t.TIME, (value - t.EPOCH) // MICROSECOND)
     if cls is dt.date:
-        return Value(f"Date::from_days({(value - t.EPOCH.date()).days}i64)", t.DATE)
+        return postfix("Date::from_days({}i64)", t.DATE, (value - t.EPOCH.date()).days)
     if cls is tuple:
         return make_tuple([constant(c, item, name) for item in value])
     if cls is list:
@@ -79,7 +93,7 @@ def _constant(c: Code, value: Any, name: str) -> Value:
         raise Unsupported("`LATER` is no value: keep `self.asker()` in a public method, and write `return LATER`")
     if isinstance(value, enum.Enum):
         of = c.module.declare(hints.read(cls))
-        return Value(f"{of.rust}::{t.identifier(value.name)}", of)
+        return postfix("{}::{}", of, of.rust, t.identifier(value.name))
     if hints.is_record(cls) and isinstance(of := c.module.declare(hints.read(cls)), t.Record):
         fields = [convert(c, constant(c, getattr(value, field), name), ty) for field, ty in of.fields]
         return make_record(of, fields)
@@ -107,23 +121,31 @@ def _lists(value: Any) -> Iterator[Any]:
             yield from _lists(item)
 
 
-def _integer(value: int, of: t.Int) -> Value:
-    return Value(f"{of.name}::MIN" if value == of.range.start < 0 else f"{value}{of.name}", of, value)
+def integer_literal(value: int, of: t.Int) -> Value:
+    if value == of.range.start < 0:
+        return Value(f"{of.name}::MIN", of, value, precedence=Precedence.POSTFIX)
+    return Value(f"{value}{of.name}", of, value, precedence=Precedence.OPERATOR if value < 0 else Precedence.POSTFIX)
+
+
+def _float(value: float) -> Value:
+    if not math.isfinite(value):
+        return postfix("f64::{}", t.FLOAT, "NAN" if math.isnan(value) else "INFINITY" if value > 0 else "NEG_INFINITY")
+    return (operation if math.copysign(1, value) < 0 else postfix)("{!r}f64", t.FLOAT, value)
 
 
 def _decimal(value: decimal.Decimal) -> Value:
     sign, digits, exponent = decimal.Decimal(t.decimal_text(value)).as_tuple()
     upper, lower = divmod(int("".join(map(str, digits))), 10**18)
     if not upper and (lower or not sign):
-        return Value(f"Decimal::new({-lower if sign else lower}, {-int(exponent)})", t.DECIMAL)
+        return postfix("Decimal::new({}, {})", t.DECIMAL, -lower if sign else lower, -int(exponent))
     parts = f"{str(bool(sign)).lower()}, {upper}, {lower}, {-int(exponent)}"
-    return Value(f"Decimal::from_parts({parts}).unwrap_or_default()", t.DECIMAL)
+    return postfix("Decimal::from_parts({}).unwrap_or_default()", t.DECIMAL, parts)
 
 
 def _text(value: str) -> Value:
     if "\0" in value or any(0xD800 <= ord(each) < 0xE000 for each in value):
         raise Unsupported("text cannot contain NUL or surrogates: remove them")
-    return Value(quoted(value), t.Text(max(1, len(value.encode()))))
+    return Value(quoted(value), t.Text(max(1, len(value.encode()))), precedence=Precedence.POSTFIX)
 
 
 def literal(head: str, fields: t.Fields, codes: Iterable[str]) -> str:
@@ -132,9 +154,19 @@ def literal(head: str, fields: t.Fields, codes: Iterable[str]) -> str:
     return f"{head} {{ {inside} }}" if fields else head
 
 
+def _structure(head: str, of: t.Type, fields: t.Fields, given: Sequence[Value]) -> Value:
+    code = literal(head, fields, [each.code for each in given])
+    return composed(code, of, Precedence.OPERATOR if fields else Precedence.POSTFIX, given)
+
+
+def _listed(template: str, of: t.Type, items: Sequence[Value]) -> Value:
+    """Returns a tuple or an array. The template has its brackets."""
+    return composed(template.format(", ".join(each.code for each in items)), of, Precedence.POSTFIX, items)
+
+
 def make_record(of: t.Record, fields: Sequence[Value]) -> Value:
     # Rust's subset has no empty structs, so such a record is an enum with one variant.
-    return Value(literal(of.rust if fields else f"{of.rust}::{of.label}", of.fields, [v.code for v in fields]), of)
+    return _structure(of.rust if fields else f"{of.rust}::{of.label}", of, of.fields, fields)
 
 
 def make_tuple(items: Sequence[Value]) -> Value:
@@ -156,7 +188,7 @@ def local(c: Code, of: t.Container) -> t.Container:
 
 
 def empty(c: Code, of: t.Container) -> Value:
-    return c.let(filler(c, of), c.module.declare(of), mutable=True)
+    return c.let(filler(c, of).code, c.module.declare(of), mutable=True)
 
 
 def add(c: Code, code: str, of: t.Container, item: str, key: str = "") -> None:
@@ -195,7 +227,7 @@ def items_of(c: Code, value: Value) -> tuple[Value, ...]:
     names = [name for name, _ in of.fields] if isinstance(of, t.Record) else map(str, range(len(of.parts)))
     items = []
     for name, part in zip(names, of.parts, strict=True):
-        item = Value(f"{value.atom}.{t.identifier(name)}", part)
+        item = postfix("{}.{}", part, value, t.identifier(name))
         if c.is_object(part):
             sources = tuple(each._replace(is_deep=False) for each in value.sources)
             item = replace(item, place=value.place and value.place.then(Step(name)), sources=sources)
@@ -221,11 +253,11 @@ def make_entries(c: Code, keys: Sequence[str], items: Sequence[Value], of: t.Ent
     return replace(c.let(make_record(of, fields).code, of), sources=sources)
 
 
-def variant(c: Code, enum_name: str, value: Value, label: str = "") -> str:
+def variant(c: Code, of: t.Type, value: Value, label: str = "") -> Value:
     """Returns the variant that holds a value in a union or a reply. By default it has the label of the value's type."""
     fields = t.variant_fields(value.type)
     given = items_of(c, c.hold(value)) if isinstance(value.type, t.Record) else [value][: len(fields)]
-    return literal(f"{enum_name}::{label or value.type.label}", fields, [each.code for each in given])
+    return _structure(f"{of.rust}::{label or value.type.label}", of, fields, given)
 
 
 def storable(of: t.Type) -> t.Type:
@@ -262,46 +294,46 @@ def convert(c: Code, value: Value, want: t.Type) -> Value:
     if value.place and of == t.Option(want):
         return present(c, value)
     sources = c.sources(value)
-    if value.place and not value.code.isidentifier():
+    if value.place and not value.is_name:
         value = c.let(value.code, of)
-    return Value(_converted(c, replace(value, place=None, sources=()), want).code, want, sources=sources)
+    return replace(_converted(c, replace(value, place=None, sources=()), want).retyped(want), sources=sources)
 
 
 def _converted(c: Code, value: Value, want: t.Type) -> Value:
     of = value.type
     if of == t.HOLE:
         # An empty collection has no items, so this never runs.
-        return Value(filler(c, want), want)
+        return filler(c, want)
     if len(of.members) > 1:
         return by_case(c, value, lambda member: convert(c, member, want), want)
     match want:
         case t.Option(inner):
-            return Value("None" if of == t.NONE else f"Some({convert(c, value, inner).code})", want)
+            return postfix("None", want) if of == t.NONE else postfix("Some({.code})", want, convert(c, value, inner))
         case t.Union(members):
             alike = [each for each in members if t.is_alike(each, of)]
             for member in alike or [each for each in members if each == t.FLOAT and isinstance(of, t.Int)]:
-                return Value(variant(c, want.rust, convert(c, value, member)), want)
+                return variant(c, want, convert(c, value, member))
         case t.Int() if isinstance(of, t.Int):
             return _narrowed(c, value, of, want)
         case t.FLOAT if isinstance(of, t.Int):
             c.module.mix_numbers()
-            return Value(exactly_real(c, number(c, value)).code, want)
+            return exactly_real(c, number(c, value)).retyped(want)
         case t.DECIMAL if type(value.constant) is int and value.constant == 0:
             return constant(c, decimal.Decimal(0))
         case t.Text(size) if type(value.constant) is str:
             if len(value.constant.encode()) > size:
                 raise Unsupported(f"this text is longer than {size} bytes: shorten it, or declare a larger size")
-            return Value(value.code, want)
+            return value.retyped(want)
         case t.Text(size) if isinstance(of, t.Text):
             text, fits = joined_text(c, [value], want)
             if size < of.size:
                 c.check(fits.code, want.overflow)
             return text
         case t.Asker(reply) if isinstance(of, t.Asker) and set(reply.members) <= set(of.reply.members):
-            return Value(value.code, want)
+            return value.retyped(want)
         case t.Tuple(items) if isinstance(of, t.Tuple) and len(items) == len(of.items):
             given = items_of(c, c.hold(value))
-            return Value(f"({', '.join(convert(c, *pair).code for pair in zip(given, items, strict=True))})", want)
+            return _listed("({})", want, [convert(c, *pair) for pair in zip(given, items, strict=True)])
         case t.Entries() if t.is_alike(of, want) and isinstance(of, t.Entries):
             named = dict(zip(of.keys, items_of(c, c.hold(value)), strict=True))
             return make_record(want, [convert(c, named[name], part) for name, part in want.fields])
@@ -327,25 +359,25 @@ def _collection(c: Code, value: Value, want: t.Container) -> Value:
         items = [constant(c, each) for each in value.constant.values()] if isinstance(of, t.Dict) else keys
         return make_collection(c, want, items, keys)
     if value.items is not None and isinstance(want, t.List) and value.items:
-        return Value(f"[{', '.join(convert(c, each, want.item).code for each in value.items)}]", want)
+        return _listed("[{}]", want, [convert(c, each, want.item) for each in value.items])
     if not isinstance(want, t.List) and (value.items is not None or isinstance(of, t.Tuple)):
         return make_collection(c, want, items_of(c, c.hold(value)))
     assert isinstance(of, t.Container)
     whole, at = c.typed(value if value.code else empty(c, of)).code, c.temporary()
     if isinstance(want, t.List):
-        made = c.let(filler(c, want), want, mutable=True)
+        made = c.let(filler(c, want).code, want, mutable=True)
         if not isinstance(of, t.List):
             c.check(f"{whole}.len() == {want.size}", f"ValueError: the list must have {want.size} items")
     else:
         made = empty(c, want)
     with c.block(f"for {at} in {whole}.iter(){'.enumerate()' * isinstance(want, t.List)}"):
         if isinstance(want, t.List):
-            c.emit(f"{made.code}[{at}.0] = {convert(c, Value(f'*{at}.1', of.item), want.item).code};")
+            c.emit(f"{made.code}[{at}.0] = {convert(c, operation('*{}.1', of.item, at), want.item).code};")
         elif isinstance(of, t.Dict) and isinstance(want, t.Dict):
-            key = c.typed(convert(c, Value(f"*{at}.0", of.key), want.key)).code
-            add(c, made.code, want, c.typed(convert(c, Value(f"*{at}.1", of.item), want.item)).code, key)
+            key = c.typed(convert(c, operation("*{}.0", of.key, at), want.key)).code
+            add(c, made.code, want, c.typed(convert(c, operation("*{}.1", of.item, at), want.item)).code, key)
         else:
-            add(c, made.code, want, c.typed(convert(c, Value(f"*{at}", of.item), want.item)).code)
+            add(c, made.code, want, c.typed(convert(c, operation("*{}", of.item, at), want.item)).code)
     return made
 
 
@@ -390,14 +422,14 @@ def _narrowed(c: Code, value: Value, of: t.Int, want: t.Int) -> Value:
     if value.constant is not UNKNOWN:
         if value.constant not in want.range:
             raise Unsupported(f"{value.constant} does not fit into `{want}`: write a number from {low} to {high}")
-        return _integer(value.constant, want)
+        return integer_literal(value.constant, want)
     value = c.hold(value)
     bounds = [f"{value.atom} >= {low}"] * (of.range.start < low) + [f"{value.atom} <= {high}"] * (
         of.range.stop > high + 1
     )
     if bounds:
         c.check(" && ".join(bounds), f"OverflowError: the number does not fit into `{want}`")
-    return Value(f"{value.atom} as {want.name}", want)
+    return operation("{} as {}", want, value, want.name)
 
 
 def number(c: Code, value: Value) -> Value:
@@ -405,7 +437,7 @@ def number(c: Code, value: Value) -> Value:
     if len(value.type.members) > 1:
         return by_case(c, value, lambda member: number(c, member))
     if value.type == t.BOOL:
-        return Value(f"{value.atom} as i64", t.INT) if value.constant is UNKNOWN else constant(c, int(value.constant))
+        return operation("{} as i64", t.INT, value) if value.constant is UNKNOWN else constant(c, int(value.constant))
     if isinstance(value.type, t.Enum) and issubclass(value.type.cls, int | float):
         return by_member(c, value, lambda member: member.value)
     if value.type == t.DECIMAL:
@@ -425,7 +457,7 @@ def real(c: Code, value: Value) -> Value:
     if (value := number(c, value)).type == t.FLOAT:
         return replace(value, is_float=True)
     if value.constant is UNKNOWN:
-        return Value(f"{value.atom} as f64", t.FLOAT, is_float=True)
+        return replace(operation("{} as f64", t.FLOAT, value), is_float=True)
     return constant(c, float(value.constant))
 
 
@@ -478,13 +510,13 @@ def truth(c: Code, value: Value) -> Value:
     if of == t.TIMER:
         raise Unsupported("a timer is always true: write `.is_set()`")
     if of == t.DECIMAL:
-        return Value(f"!{c.hold(value).atom}.is_zero()", t.BOOL)
+        return operation("!{}.is_zero()", t.BOOL, c.hold(value))
     if value.items is not None:
         return constant(c, bool(value.items))
     if isinstance(of, t.Text | t.Container) and not isinstance(of, t.List):
-        return Value(f"!{c.hold(value).atom}.is_empty()", t.BOOL)
+        return operation("!{}.is_empty()", t.BOOL, c.hold(value))
     zero = "0" if isinstance(of, t.Int) else {t.FLOAT.rust: "0.0", t.DELTA.rust: "Duration::ZERO"}.get(of.rust)
-    return Value(f"{value.atom} != {zero}", t.BOOL) if zero else constant(c, of != t.NONE)
+    return operation("{} != {}", t.BOOL, value, zero) if zero else constant(c, of != t.NONE)
 
 
 def cases(c: Code, of: t.Type) -> list[tuple[str, Value]]:
@@ -492,11 +524,11 @@ def cases(c: Code, of: t.Type) -> list[tuple[str, Value]]:
     if isinstance(of, t.Option):
         return [*((f"Some({pattern})", value) for pattern, value in cases(c, of.inner)), ("None", NOTHING)]
     if not isinstance(of, t.Union):
-        return [(name := c.temporary(), Value(name, of))]
+        return [(name := c.temporary(), temporary(name, of))]
     found = []
     for member in of.members:
         fields = t.variant_fields(member)
-        bound = [Value(c.temporary(), field_type) for _, field_type in fields]
+        bound = [temporary(c.temporary(), field_type) for _, field_type in fields]
         value = make_record(member, bound) if isinstance(member, t.Record) else bound[0]
         found.append((literal(f"{of.rust}::{member.label}", fields, [each.code for each in bound]), value))
     return found
@@ -540,7 +572,7 @@ def choose(c: Code, arms: list[Arm], want: t.Type | None, around: str | None = N
         variable = c.hidden(want or variable_type(of))
         result = at_place(Place(variable), variable.type)
     else:
-        result = Value(c.temporary(), c.module.declare(storable(want) if want else variable_type(of)))
+        result = temporary(c.temporary(), c.module.declare(storable(want) if want else variable_type(of)))
         c.emit(f"let {result.code}: {result.type.rust};")
     if around:
         c.emit(f"{around} {{")
@@ -557,22 +589,22 @@ def choose(c: Code, arms: list[Arm], want: t.Type | None, around: str | None = N
     return replace(result, is_float=all(value.is_float for _, _, value in arms if value))
 
 
-def filler(c: Code, of: t.Type) -> str:
+def filler(c: Code, of: t.Type) -> Value:
     """Returns any value of a type, for a variable that is assigned before it is read."""
     match of:
         case t.List(item, size):
-            return f"[{filler(c, item)}; {size}]"
+            return postfix("[{.code}; {}]", of, filler(c, item), size)
         case t.Container():
-            return f"{of.rust.partition('<')[0]}::new()"
+            return postfix("{}::new()", of, {t.Dict: "Map", t.Set: "Set"}.get(type(of), "Ring"))
         case t.Union([first, *_]):
             fields = t.variant_fields(first)
-            return literal(f"{of.rust}::{first.label}", fields, [filler(c, part) for _, part in fields])
+            return _structure(f"{of.rust}::{first.label}", of, fields, [filler(c, part) for _, part in fields])
         case t.Record():
-            return make_record(of, [Value(filler(c, part), part) for part in of.parts]).code
+            return make_record(of, [filler(c, part) for part in of.parts])
         case t.Tuple(items):
-            return f"({', '.join(filler(c, item) for item in items)})"
+            return _listed("({})", of, [filler(c, item) for item in items])
         case t.HOLE:
-            return "false"
+            return constant(c, False).retyped(of)
         case t.UUID | t.Asker():
-            return f"({{ let item: Option<{of.rust}> = None; item.unwrap_or_default() }})"
-    return convert(c, constant(c, of.zero()), of).code
+            return postfix("({{ let item: Option<{}> = None; item.unwrap_or_default() }})", of, of.rust)
+    return convert(c, constant(c, of.zero()), of).retyped(of)
