@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import collections
 import enum
 import inspect
 import logging
@@ -228,6 +229,9 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type
             return NOTHING
     if issubclass(of.python, tuple):
         raise Mismatch(f"this call of `{of}.{name}` is not supported: write a helper function")
+    if name == "rotate" and of.python is collections.deque and len(given) < 2:
+        s.library(name, sequences.indexable(s, earlier[0]), *given)
+        return NOTHING
     return sequences.method(s, earlier[0], name, given, want)
 
 

@@ -7,10 +7,12 @@ import enum
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from .._schema import types as t
-from .._schema.source import Location, Unsupported
+from .._schema.source import Consequence, Location, Unsupported, location_of
+from . import links
 from .places import SOMEWHERE, Effect, Fact, Flow, Is, Kind, Place, Root, Source, Write, inside, sorts
 
 if TYPE_CHECKING:
@@ -194,10 +196,12 @@ def plain(name: str) -> str:
 
 
 class Code:
-    def __init__(self, module: Module, location: Location, function: str) -> None:
+    def __init__(self, module: Module, translated: FunctionType, function: str) -> None:
         self.module = module
-        self.location = location
+        self.translated = translated
+        self.location = location_of(translated)
         self.function = function
+        """The name that faults show. An inlined call changes it."""
         self.lines: list[Line] = []
         self.declarations: list[str | Root] = []
         self.writes: list[Write] = []
@@ -276,7 +280,7 @@ class Code:
         if value.items is not None:
             return replace(value, items=tuple(self.hold(item, variables=variables) for item in value.items))
         if variables and self.is_object(value.type):
-            self.capture(variable := self.hidden(value.type), value)
+            links.bind(self, variable := self.hidden(value.type), value, value.code)
             return at_place(Place(variable), value.type)
         return self.let(value.code, value.type) if variables else self.typed(value)
 
@@ -347,7 +351,7 @@ class Code:
 
     def jump(self, target: Target, how: str = "break") -> None:
         before = self.flow
-        self.release([variable for scope in self.scoped[target.depth :] for variable in scope])
+        links.release(self, [variable for scope in self.scoped[target.depth :] for variable in scope])
         target.flows.append(self.flow)
         self.emit(f"{how} {target.label};")
         self.flow = before
@@ -358,7 +362,7 @@ class Code:
         self.scoped.append([])
         try:
             yield
-            self.release(self.scoped[-1])
+            links.release(self, self.scoped[-1])
         finally:
             self.scoped.pop()
 
@@ -411,10 +415,10 @@ class Code:
     def resolved(self, place: Place) -> list[tuple[str, Place]]:
         """Returns the places of the original, each with the condition in Rust under which it is there."""
         root = place.root
-        links = [root.links[fact.source.path] for fact in self.facts(Is.LINKED, root)]
-        found = [(f"{root.tag} == {link}", target.then(*place.steps)) for link, target in links]
-        if not links or self.facts(Is.OWNER, root):
-            found.append((f"{root.tag} == 0" if links else "", place))
+        linked = [root.links[fact.source.path] for fact in self.facts(Is.LINKED, root)]
+        found = [(f"{root.tag} == {link}", target.then(*place.steps)) for link, target in linked]
+        if not linked or self.facts(Is.OWNER, root):
+            found.append((f"{root.tag} == 0" if linked else "", place))
         return found
 
     def inherited(self, place: Place) -> tuple[Source, ...]:
@@ -432,17 +436,9 @@ class Code:
             return *(Source(each.path) for _, each in self.resolved(value.place)), *self.inherited(value.place)
         return *value.sources, *inside(source for item in value.items or () for source in self.sources(item))
 
-    # These need the modules that import this one, so `Scope` implements them.
-
-    def capture(self, variable: Root, value: Value) -> None:
-        raise NotImplementedError
-
-    def release(self, variables: list[Root]) -> None:
-        raise NotImplementedError
-
     def take_parameter(self, parameter: Root, *, is_changed: bool) -> None:
-        raise NotImplementedError
-
-    def library(self, name: str, *arguments: Value) -> Value:
-        """Calls a function of the module `library`."""
-        raise NotImplementedError
+        """Records that the function keeps or changes a borrowed parameter. The next pass copies a changed one."""
+        self.is_self_contained = False
+        if is_changed:
+            self.module.learn((self.translated, "changes", parameter.code), parameter.type)
+            raise Consequence

@@ -10,7 +10,8 @@ from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import decimals, texts
-from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, chained, operation, postfix
+from .code import NOTHING, UNKNOWN, Mismatch, Value, chained, operation, postfix
+from .scope import Scope
 from .sequences import length
 from .values import as_tuple, by_case, choose, common_type, constant, convert, exactly_real, items_of, number
 
@@ -26,14 +27,14 @@ def _is_text(value: Value) -> bool:
     return issubclass(value.type.python, str)
 
 
-def _compared_parts(c: Code, value: Value) -> list[Value]:
+def _compared_parts(c: Scope, value: Value) -> list[Value]:
     parts = items_of(c, c.hold(value))
     if not dataclasses.is_dataclass(cls := value.type.python):
         return list(parts)
     return [part for part, field in zip(parts, dataclasses.fields(cls), strict=True) if field.compare]
 
 
-def refuse_nan(c: Code, value: Value) -> Value:
+def refuse_nan(c: Scope, value: Value) -> Value:
     """Faults for a key that has no place in an order."""
     if value.type == t.FLOAT:
         c.check(f"!{value.atom}.is_nan()", NAN_SORTED)
@@ -45,7 +46,7 @@ def refuse_nan(c: Code, value: Value) -> Value:
     return NOTHING
 
 
-def _in_turn(c: Code, op: str, a: list[Value], b: list[Value]) -> Value:
+def _in_turn(c: Scope, op: str, a: list[Value], b: list[Value]) -> Value:
     """Compares tuples: the first unequal items decide."""
     if not (a and b):
         return constant(c, bool(b if op[0] == "<" else a) or ("=" in op and len(a) == len(b)))
@@ -68,7 +69,7 @@ def _is_ordered(of: t.Type) -> bool:
     return is_generated and not hints.is_written(hints.inherited(of.python, "__lt__"))
 
 
-def order(c: Code, op: str, a: Value, b: Value) -> Value:
+def order(c: Scope, op: str, a: Value, b: Value) -> Value:
     """Translates `<` and its relatives."""
     if len(a.type.members) > 1 or len(b.type.members) > 1:
         b = c.hold(b)
@@ -94,7 +95,7 @@ def order(c: Code, op: str, a: Value, b: Value) -> Value:
     return c.pure(operation("{} {} {}", t.BOOL, a, op, b))
 
 
-def _alike(c: Code, a: Value, b: Value) -> tuple[Value, Value]:
+def _alike(c: Scope, a: Value, b: Value) -> tuple[Value, Value]:
     # A key may exceed an `int`, and can still be compared with a constant.
     if all(each.type == t.U64 or (type(each.constant) is int and each.constant >= 0) for each in (a, b)):
         return convert(c, a, t.U64), convert(c, b, t.U64)
@@ -102,7 +103,7 @@ def _alike(c: Code, a: Value, b: Value) -> tuple[Value, Value]:
     return (a, b) if a.type == b.type else (exactly_real(c, a), exactly_real(c, b))
 
 
-def equal(c: Code, a: Value, b: Value, *, is_item: bool = False) -> Value:
+def equal(c: Scope, a: Value, b: Value, *, is_item: bool = False) -> Value:
     """Translates `==`. Python compares items by identity first, which Rust cannot know of a NaN."""
     if len(a.type.members) > 1 or len(b.type.members) > 1:
         if t.NONE in (a.type, b.type):
@@ -143,7 +144,7 @@ def equal(c: Code, a: Value, b: Value, *, is_item: bool = False) -> Value:
     return c.pure(operation("{} == {}", t.BOOL, a, b))
 
 
-def _equal_collections(c: Code, a: Value, b: Value) -> Value:
+def _equal_collections(c: Scope, a: Value, b: Value) -> Value:
     classes = {a.type.python, b.type.python}
     # Two of these ignore zeros, or compare their order too.
     is_special = classes in ({collections.Counter}, {collections.OrderedDict})
@@ -156,7 +157,7 @@ def _equal_collections(c: Code, a: Value, b: Value) -> Value:
     return c.library("equal_sequences", a, b)
 
 
-def _equal_members(c: Code, a: Value, b: Value, is_item: bool) -> Value:
+def _equal_members(c: Scope, a: Value, b: Value, is_item: bool) -> Value:
     """Members of different kinds are unequal."""
     a, b = as_tuple(c, a), as_tuple(c, b)
     kinds = [float if _is_number(it) else str if _is_text(it) else it.type.python for it in (a, b)]
@@ -164,24 +165,24 @@ def _equal_members(c: Code, a: Value, b: Value, is_item: bool) -> Value:
     return equal(c, a, b, is_item=is_item) if is_alike else constant(c, False)
 
 
-def _all(c: Code, conditions: list[Value]) -> Value:
+def _all(c: Scope, conditions: list[Value]) -> Value:
     return c.pure(chained("&&", conditions)) if conditions else constant(c, True)
 
 
-def _equal_texts(c: Code, a: Value, b: Value) -> Value:
+def _equal_texts(c: Scope, a: Value, b: Value) -> Value:
     if UNKNOWN not in (a.constant, b.constant):
         return constant(c, a.constant == b.constant)
     of = common_type([a, b])
     return c.pure(operation("{} == {}", t.BOOL, c.typed(convert(c, a, of)), convert(c, b, of)))
 
 
-def _is_none(c: Code, value: Value) -> Value:
+def _is_none(c: Scope, value: Value) -> Value:
     if isinstance(value.type, t.Option):
         return postfix("{}.is_none()", t.BOOL, c.hold(value))
     return constant(c, value.type == t.NONE)
 
 
-def identical(c: Code, a: Value, b: Value) -> Value:
+def identical(c: Scope, a: Value, b: Value) -> Value:
     """Translates `is`, for the values that exist only once."""
     if t.NONE in (a.type, b.type):
         return _is_none(c, b if a.type == t.NONE else a)

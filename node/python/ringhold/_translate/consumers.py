@@ -17,7 +17,7 @@ from .inference import widened
 from .loops import Order, Turn, each
 from .places import Is, Root, Source, is_within
 from .scope import Scope
-from .values import add, constant, convert, filler, local, number, present, variable_type
+from .values import add, assign, constant, convert, filler, local, number, present, variable_type
 
 Key = Callable[[Value], Value]
 # Nested loops rarely fill all their collections.
@@ -171,7 +171,7 @@ def _chosen(s: Scope, found: Root, element: Value) -> None:
     found.type = s.module.declare(variable_type(element.type))
     found.is_target = True
     with s.maybe():
-        s.capture(found, element)
+        assign(s, found, element)
 
 
 def first(s: Scope, node: ast.expr) -> tuple[Value, Value]:

@@ -10,7 +10,8 @@ from dataclasses import replace
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import texts
-from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, operation, postfix
+from .code import NOTHING, UNKNOWN, Mismatch, Value, operation, postfix
+from .scope import Scope
 from .values import OVERFLOW, by_case, constant, integer, truth
 
 BEYOND = "OverflowError: the decimal has too many digits, or is no finite number"
@@ -33,7 +34,7 @@ def is_decimal(*values: Value) -> bool:
     return any(t.DECIMAL in value.type.members for value in values)
 
 
-def _computed(c: Code, code: str) -> Value:
+def _computed(c: Scope, code: str) -> Value:
     context = decimal.getcontext()
     traps = {signal for signal, is_raised in context.traps.items() if is_raised} - {decimal.FloatOperation}
     if (context.prec, context.rounding, traps) != (t.DECIMAL_DIGITS, decimal.ROUND_HALF_EVEN, _TRAPS):
@@ -42,7 +43,7 @@ def _computed(c: Code, code: str) -> Value:
     return c.let(code, t.DECIMAL)
 
 
-def operand(c: Code, value: Value) -> Value:
+def operand(c: Scope, value: Value) -> Value:
     """Returns a variable with a decimal, or with an integer as a decimal."""
     if len(value.type.members) > 1:
         return by_case(c, value, lambda member: operand(c, member), t.DECIMAL)
@@ -55,7 +56,7 @@ def operand(c: Code, value: Value) -> Value:
     return c.let(f"Decimal::from({value.code})", t.DECIMAL)
 
 
-def make(c: Code, value: Value) -> Value:
+def make(c: Scope, value: Value) -> Value:
     """Translates `Decimal(…)`."""
     if len(value.type.members) > 1:
         return by_case(c, value, lambda member: make(c, member), t.DECIMAL)
@@ -76,7 +77,7 @@ def make(c: Code, value: Value) -> Value:
     return c.let(f"{read}.1", t.DECIMAL)
 
 
-def binary(c: Code, op: str, left: Value, right: Value) -> Value:
+def binary(c: Scope, op: str, left: Value, right: Value) -> Value:
     if op not in _OPERATORS:
         raise Unsupported(f"`{op}` is not supported for a `Decimal`: write a loop, or convert it with `float(…)`")
     for each in (left, right):
@@ -104,41 +105,41 @@ def _may_be_integer(value: Value) -> bool:
     return any(isinstance(it, t.Int) or getattr(it, "takes_integers", False) for it in value.type.members)
 
 
-def check_divisions(c: Code) -> None:
+def check_divisions(c: Scope) -> None:
     """Refuses a function that may add an integer to the sum of no decimals, and divide the result."""
     if len(c.doubtful_operations) == 2:
         advice = "begin each sum of decimals with `Decimal(0)`"
         raise c.doubtful_operations[False].error(f"this may divide two integers in CPython: {advice}")
 
 
-def signed(c: Code, how: str, value: Value) -> Value:
+def signed(c: Scope, how: str, value: Value) -> Value:
     return _computed(c, _SIGNS[how].format(operand(c, value).atom))
 
 
-def order(c: Code, op: str, a: Value, b: Value) -> Value:
+def order(c: Scope, op: str, a: Value, b: Value) -> Value:
     if any(issubclass(each.type.python, float) for each in (a, b)):
         raise Unsupported("cannot compare a `Decimal` with a float: write that as a `Decimal` too")
     return operation("{} {} {}", t.BOOL, operand(c, a), op, operand(c, b))
 
 
-def whole(c: Code, value: Value, rounding: str) -> Value:
+def whole(c: Scope, value: Value, rounding: str) -> Value:
     rounded = _computed(c, f"{operand(c, value).atom}.{_ROUNDINGS[rounding]}(0)")
     return c.unwrap(f"{rounded.code}.to_i64()", t.INT, OVERFLOW)
 
 
-def real(c: Code, value: Value) -> Value:
+def real(c: Scope, value: Value) -> Value:
     return replace(c.let(f"{operand(c, value).atom}.to_f64()", t.FLOAT), is_float=True)
 
 
-def rounded(c: Code, value: Value, digits: Value) -> Value:
+def rounded(c: Scope, value: Value, digits: Value) -> Value:
     return _computed(c, f"{operand(c, value).atom}.round({digits.code})")
 
 
-def text(c: Code, value: Value) -> Value:
+def text(c: Scope, value: Value) -> Value:
     return c.let(f"{operand(c, value).atom}.to_text()", t.Text(40))
 
 
-def fixed(c: Code, value: Value, power: int, places: int, group: str) -> tuple[str, Value]:
+def fixed(c: Scope, value: Value, power: int, places: int, group: str) -> tuple[str, Value]:
     """Returns whether a decimal has a minus, and its digits without an exponent."""
     own = operand(c, value).atom
     if places >= 0:
@@ -147,7 +148,7 @@ def fixed(c: Code, value: Value, power: int, places: int, group: str) -> tuple[s
     return f"{own}.is_sign_negative()", digits
 
 
-def method(c: Code, value: Value, name: str, given: dict[str, Value]) -> Value:
+def method(c: Scope, value: Value, name: str, given: dict[str, Value]) -> Value:
     mode = given.get("rounding", NOTHING).constant or decimal.ROUND_HALF_EVEN
     if mode not in _ROUNDINGS:
         raise Unsupported("`rounding` must be a constant other than `ROUND_05UP`: write one such as `ROUND_HALF_UP`")

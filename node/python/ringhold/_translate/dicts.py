@@ -8,8 +8,9 @@ from dataclasses import replace
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import compare, objects, sequences
-from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, operation
+from .code import NOTHING, UNKNOWN, Mismatch, Value, operation
 from .places import inner
+from .scope import Scope
 from .sequences import length
 from .values import (
     Arm,
@@ -38,13 +39,13 @@ def _type(container: Value) -> t.Dict | t.Set:
     return container.type
 
 
-def named(c: Code, container: Value) -> Value:
+def named(c: Scope, container: Value) -> Value:
     """Gives a dict or a set a place, unless it is a constant."""
     container = present(c, container)
     return container if container.constant is not UNKNOWN else objects.named(c, container)
 
 
-def entry(c: Code, container: Value, view: str, at: str) -> Value:
+def entry(c: Scope, container: Value, view: str, at: str) -> Value:
     """Returns the key or the value at a position."""
     if container.constant is not UNKNOWN:
         keys = [each.constant for each in constant_items(c, container)]
@@ -57,7 +58,7 @@ def entry(c: Code, container: Value, view: str, at: str) -> Value:
     return c.let(f"match {container.atom}.{method}({at}) {{ Some(item) => *item, None => unreachable!() }}", of.key)
 
 
-def position(c: Code, container: Value, key: Value) -> str:
+def position(c: Scope, container: Value, key: Value) -> str:
     """Returns a variable with the position of a key, or -1. Unlike a `Map`, it takes a key of any size."""
     of, is_constant = _type(container).key, container.constant is not UNKNOWN
     if of == t.HOLE:
@@ -79,11 +80,11 @@ def position(c: Code, container: Value, key: Value) -> str:
     return found
 
 
-def contains(c: Code, container: Value, key: Value) -> Value:
+def contains(c: Scope, container: Value, key: Value) -> Value:
     return operation("{} >= 0", t.BOOL, position(c, named(c, container), key))
 
 
-def load(c: Code, container: Value, key: Value) -> Value:
+def load(c: Scope, container: Value, key: Value) -> Value:
     container, key = named(c, container), c.hold(key)
     of = _type(container)
     if of.cls is collections.Counter:
@@ -95,7 +96,7 @@ def load(c: Code, container: Value, key: Value) -> Value:
     return entry(c, container, "values", at)
 
 
-def _changeable(c: Code, container: Value, key: Value, item: t.Type) -> Value:
+def _changeable(c: Scope, container: Value, key: Value, item: t.Type) -> Value:
     container, of = objects.named(c, container), _type(container)
     assert container.place
     parts = [variable_type(inner(key.type)) if key.type != t.NONE else t.HOLE, item]
@@ -105,7 +106,7 @@ def _changeable(c: Code, container: Value, key: Value, item: t.Type) -> Value:
     return container
 
 
-def _opened(c: Code, container: Value, key: Value, item: t.Type, new: Value | None = None) -> str:
+def _opened(c: Scope, container: Value, key: Value, item: t.Type, new: Value | None = None) -> str:
     """Returns the position of a key. A missing one is added with a new object, or else with a zero."""
     container = _changeable(c, container, key, item)
     of = _type(container)
@@ -119,7 +120,7 @@ def _opened(c: Code, container: Value, key: Value, item: t.Type, new: Value | No
     return at
 
 
-def store(c: Code, container: Value, key: Value, item: Value, *, is_selection: bool = False) -> None:
+def store(c: Scope, container: Value, key: Value, item: Value, *, is_selection: bool = False) -> None:
     if c.is_object(item.type) or c.is_object(_type(container).item):
         at = _opened(c, container, key, item.type)
         sequences.store(c, container, at, item, is_selection=is_selection)
@@ -131,14 +132,14 @@ def store(c: Code, container: Value, key: Value, item: Value, *, is_selection: b
         add(c, code, of, *stored)
 
 
-def _get(c: Code, container: Value, key: Value, default: Value) -> Value:
+def _get(c: Scope, container: Value, key: Value, default: Value) -> Value:
     default, at = c.hold(default), position(c, container, key)
     with c.aside() as lines:
         found = entry(c, container, "values", at)
     return choose(c, [(f"if {at} >= 0", lines, found), ("else", [], default)], None)
 
 
-def _take(c: Code, container: Value, at: str, *, is_dropped: bool) -> Value:
+def _take(c: Scope, container: Value, at: str, *, is_dropped: bool) -> Value:
     """Removes the entry at a valid position, and returns its value."""
     container, of = objects.named(c, container), _type(container)
     item = c.let(sequences.raw(container, at).code, of.item) if isinstance(of, t.Dict) else NOTHING
@@ -147,7 +148,7 @@ def _take(c: Code, container: Value, at: str, *, is_dropped: bool) -> Value:
     return objects.removed(c, container, item, is_stored)
 
 
-def pop(c: Code, container: Value, key: Value, default: Value | None, *, is_dropped: bool) -> Value:
+def pop(c: Scope, container: Value, key: Value, default: Value | None, *, is_dropped: bool) -> Value:
     """Without a default, a missing key raises."""
     default, at = default and c.hold(default), position(c, container, key)
     if default is None:
@@ -159,7 +160,7 @@ def pop(c: Code, container: Value, key: Value, default: Value | None, *, is_drop
     return choose(c, [(head, its, NOTHING) for head, its, _ in arms] if is_dropped else arms, None)
 
 
-def method(c: Code, container: Value, name: str, arguments: list[Value], want: t.Type | None) -> Value:
+def method(c: Scope, container: Value, name: str, arguments: list[Value], want: t.Type | None) -> Value:
     if (name, arguments) == ("copy", []) and container.constant is not UNKNOWN and isinstance(want, t.Dict | t.Set):
         if want.python is container.type.python and t.HOLE not in want.walk() and not c.is_object(want.item):
             # This builds the copy only once, with its final capacity.
@@ -201,7 +202,7 @@ def method(c: Code, container: Value, name: str, arguments: list[Value], want: t
     raise Unsupported(f"this call of `{name}` is not supported: a dict has {_OF_DICTS}")
 
 
-def _of_set(c: Code, container: Value, name: str, arguments: list[Value]) -> Value:
+def _of_set(c: Scope, container: Value, name: str, arguments: list[Value]) -> Value:
     of = _type(container)
     if name in _SET_OPERATIONS and len(arguments) == 1:
         made = c.library(name, container, *arguments)

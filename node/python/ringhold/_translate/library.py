@@ -1,4 +1,4 @@
-"""Functions of Python's standard library, written in the subset itself. `Code.library` inlines them.
+"""Functions of Python's standard library, written in the subset itself. `Scope.library` inlines them.
 
 The parameters take the types of their arguments, and a loop may run over any set. A branch whose condition is constant
 is left out, so it may be meant for other types.

@@ -13,8 +13,9 @@ from functools import partial
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import decimals, numbers, texts, times
-from .code import UNKNOWN, Code, Value, postfix
+from .code import UNKNOWN, Value, postfix
 from .numbers import DOMAIN, OUTSIDE_DOMAIN, RANGE
+from .scope import Scope
 from .values import by_case, constant, integer, make_tuple, may_be_integer, number, present, real, truth
 
 _ROUNDINGS = {
@@ -25,25 +26,25 @@ _ROUNDINGS = {
 }
 
 
-def _plain(method: str, c: Code, x: Value, result: t.Type = t.FLOAT) -> Value:
+def _plain(method: str, c: Scope, x: Value, result: t.Type = t.FLOAT) -> Value:
     return replace(c.pure(postfix("{}.{}()", result, real(c, x), method)), is_float=True)
 
 
-def _guarded(method: str, invalid: str, c: Code, x: Value) -> Value:
+def _guarded(method: str, invalid: str, c: Scope, x: Value) -> Value:
     """Faults if `invalid`, which follows the argument, is true. It never is for NaN."""
     x = c.hold(real(c, x))
     c.require(f"!({x.atom}{invalid})", ValueError, OUTSIDE_DOMAIN)
     return _plain(method, c, x)
 
 
-def _rounded(rounding: str, c: Code, x: Value) -> Value:
+def _rounded(rounding: str, c: Scope, x: Value) -> Value:
     if decimals.is_decimal(x):
         return decimals.whole(c, x, rounding)
     x = number(c, x)
     return numbers.whole(c, _ROUNDINGS[rounding].format(x.atom)) if x.type == t.FLOAT else x
 
 
-def _round(c: Code, x: Value, digits: Value | None = None) -> Value:
+def _round(c: Scope, x: Value, digits: Value | None = None) -> Value:
     if digits is None or digits.type == t.NONE:
         return _rounded(decimal.ROUND_HALF_EVEN, c, x)
     if decimals.is_decimal(x):
@@ -55,7 +56,7 @@ def _round(c: Code, x: Value, digits: Value | None = None) -> Value:
     return replace(c.unwrap(f"py_round_to({x.code}, {digits.code})", t.FLOAT, cause), is_float=x.is_float)
 
 
-def _parsing(name: str, convert: Callable[[Code, Value], Value], c: Code, x: Value) -> Value:
+def _parsing(name: str, convert: Callable[[Scope, Value], Value], c: Scope, x: Value) -> Value:
     """Translates `int` or `float`."""
 
     def of_member(member: Value) -> Value:
@@ -69,7 +70,7 @@ def _parsing(name: str, convert: Callable[[Code, Value], Value], c: Code, x: Val
     return by_case(c, x, of_member)
 
 
-def _int(c: Code, x: Value, base: Value | None = None) -> Value:
+def _int(c: Scope, x: Value, base: Value | None = None) -> Value:
     if base is None:
         return _parsing("int", partial(_rounded, decimal.ROUND_DOWN), c, x)
     if base.constant not in (10, 16):
@@ -77,18 +78,18 @@ def _int(c: Code, x: Value, base: Value | None = None) -> Value:
     return c.library("parse_int" if base.constant == 10 else "parse_hex", texts.variable(c, x))
 
 
-def _float(c: Code, x: Value) -> Value:
+def _float(c: Scope, x: Value) -> Value:
     return (decimals.real if x.type == t.DECIMAL else real)(c, x)
 
 
-def _signed(c: Code, x: Value) -> Value:
+def _signed(c: Scope, x: Value) -> Value:
     """Returns an argument whose sign matters even if it is zero."""
     if (x := number(c, x)).type == t.FLOAT and may_be_integer(c, x):
         raise Unsupported("this number may be an `int`, whose zero has no sign: use only floats in this class")
     return real(c, x)
 
 
-def _abs(c: Code, x: Value) -> Value:
+def _abs(c: Scope, x: Value) -> Value:
     if decimals.is_decimal(x):
         return decimals.signed(c, "abs", x)
     if t.DELTA in x.type.members:
@@ -96,7 +97,7 @@ def _abs(c: Code, x: Value) -> Value:
     return numbers.absolute(c, x)
 
 
-def _divmod(c: Code, a: Value, b: Value) -> Value:
+def _divmod(c: Scope, a: Value, b: Value) -> Value:
     a, b = c.hold(a), c.hold(b)
     binary = decimals.binary if decimals.is_decimal(a, b) else numbers.binary
     # For decimals, `divmod` raises the exception of `%`.
@@ -104,23 +105,23 @@ def _divmod(c: Code, a: Value, b: Value) -> Value:
     return make_tuple([binary(c, "//", a, b), rest])
 
 
-def _exp(c: Code, x: Value) -> Value:
+def _exp(c: Scope, x: Value) -> Value:
     x = c.hold(real(c, x))
     result = c.hold(_plain("exp", c, x))
     c.check(f"{result.code}.is_finite() || !{x.atom}.is_finite()", RANGE)
     return result
 
 
-def _log(c: Code, x: Value, base: Value | None = None) -> Value:
+def _log(c: Scope, x: Value, base: Value | None = None) -> Value:
     natural = _guarded("ln", " <= 0.0", c, x)
     return numbers.binary(c, "/", natural, _log(c, base)) if base else natural
 
 
-def _pow(c: Code, base: Value, exponent: Value) -> Value:
+def _pow(c: Scope, base: Value, exponent: Value) -> Value:
     return numbers.float_power(c, real(c, base), real(c, exponent))
 
 
-def _arc(is_sine: bool, c: Code, x: Value) -> Value:
+def _arc(is_sine: bool, c: Scope, x: Value) -> Value:
     """Translates `asin` or `acos`."""
     own = c.hold(real(c, x)).atom
     c.require(f"!({own}.abs() > 1.0)", ValueError, OUTSIDE_DOMAIN)
@@ -128,24 +129,24 @@ def _arc(is_sine: bool, c: Code, x: Value) -> Value:
     return replace(c.let(f"{own}.atan2({other})" if is_sine else f"{other}.atan2({own})", t.FLOAT), is_float=True)
 
 
-def _atan2(c: Code, y: Value, x: Value) -> Value:
+def _atan2(c: Scope, y: Value, x: Value) -> Value:
     return c.pure(postfix("{}.atan2({.code})", t.FLOAT, _signed(c, y), _signed(c, x)))
 
 
-def _fmod(c: Code, x: Value, y: Value) -> Value:
+def _fmod(c: Scope, x: Value, y: Value) -> Value:
     x, y = c.hold(real(c, x)), c.hold(real(c, y))
     rest = c.let(f"{x.atom} % {y.atom}", t.FLOAT)
     c.check(f"!{rest.code}.is_nan() || {x.atom}.is_nan() || {y.atom}.is_nan()", DOMAIN)
     return rest
 
 
-def _copysign(c: Code, size: Value, sign: Value) -> Value:
+def _copysign(c: Scope, size: Value, sign: Value) -> Value:
     size, sign = real(c, size), c.hold(_signed(c, sign))
     c.check(f"!{sign.atom}.is_nan()", "ValueError: the sign of a NaN differs between devices")
     return c.pure(postfix("py_copysign({.code}, {.code})", t.FLOAT, size, sign))
 
 
-def _scaled(factor: float, c: Code, x: Value) -> Value:
+def _scaled(factor: float, c: Scope, x: Value) -> Value:
     return numbers.binary(c, "*", x, constant(c, factor))
 
 

@@ -20,6 +20,7 @@ from dataclasses import replace
 
 from .._schema import types as t
 from .._schema.source import Consequence, Unsupported
+from . import links
 from .code import UNKNOWN, Code, Value, at_place, loaded, temporary
 from .inference import grown
 from .places import (
@@ -41,11 +42,10 @@ from .places import (
     sort,
     sorts,
 )
-from .values import convert, variable_type
+from .values import assign, convert, variable_type
 
 _COPY = "`copy.deepcopy(…)`"
 _EARLIER = " in an earlier turn"
-_TWICE = "RuntimeError: an object would be stored in two places"
 
 
 def named(c: Code, value: Value) -> Value:
@@ -132,147 +132,6 @@ def widen(c: Code, place: Place, wanted: t.Type) -> None:
         raise Consequence
 
 
-def assign(c: Code, variable: Root, value: Value, *, is_named: bool = False) -> None:
-    code = convert(c, value, variable.type).code
-    if not c.is_object(variable.type):
-        c.emit(f"{variable.code} = {code};")
-        c.wrote(Write((variable.code,), Effect.REPLACES))
-        return
-    is_linked = value.place is not None and value.place.root.kind != Kind.CONSTANT
-    targets = c.resolved(value.place) if value.place and is_linked else []
-    loose = c.inherited(value.place) if value.place and is_linked else c.sources(value)
-    is_own_part = any(each.path[0] == variable.code for each in c.sources(value))
-    c.emit(f"{variable.code} = {code};")
-    _vacate_root(c, variable, has_heir=not is_own_part)
-    targets = [(condition, target) for condition, target in targets if target.root is not variable]
-    loose = tuple(each for each in loose if each.path[0] != variable.code and not (is_named and _moves(c, each)))
-    _link(c, variable, targets, [Fact(Is.LOOSE, variable.code, each) for each in loose])
-    if is_own_part or not targets:
-        c.add(Fact(Is.OWNER, variable.code))
-    c.wrote(Write((variable.code,), Effect.REPLACES))
-
-
-def _moves(c: Code, source: Source) -> bool:
-    """Lets a new value own a variable's whole object, as in `order = Order(lines)`. Returns whether it can."""
-    root = c.roots.get(source.path[0])
-    if not root or len(source.path) > 1 or not source.is_known or root.kind not in (Kind.VARIABLE, Kind.BORROWED):
-        return False
-    if c.facts(Is.LINKED, root):
-        return False
-    _give_away(c, source)
-    return True
-
-
-def _link(c: Code, variable: Root, targets: list[tuple[str, Place]], facts: Iterable[Fact] = ()) -> None:
-    """Replaces all that is known of a variable."""
-    c.forget(lambda fact: fact.variable == variable.code)
-    c.add(*facts)
-    variable.assigned_at = len(c.writes)
-    tag = c.tag_of(variable)
-    for number, (condition, target) in enumerate(targets):
-        if target.path not in variable.links:
-            steps = tuple(Step(ITEM, c.counter()) if step.name == ITEM else step for step in target.steps)
-            variable.links[target.path] = len(variable.links) + 1, Place(target.root, steps)
-        link, own = variable.links[target.path]
-        target.root.is_target = True
-        indexes = "".join(f"{a} = {b}; " for a, b in zip(own.indexes, target.indexes, strict=True))
-        c.emit(f"{'else ' * bool(number)}if {condition or 'true'} {{ {indexes}{tag} = {link}; }}")
-        c.add(Fact(Is.LINKED, variable.code, Source(target.path)))
-    c.emit(f"else {{ {tag} = 0; }}" if targets else f"{tag} = 0;")
-
-
-def _unlink(c: Code, fact: Fact, condition: str = "") -> None:
-    variable = c.roots[fact.variable]
-    is_linked = f"{variable.tag} == {variable.links[fact.source.path][0]}"
-    c.emit(f"if {' && '.join(filter(None, [is_linked, condition]))} {{ {variable.tag} = 0; }}")
-
-
-def _loosen(c: Code, fact: Fact) -> None:
-    _unlink(c, fact)
-    c.add(Fact(Is.LOOSE, fact.variable, SOMEWHERE))
-
-
-def _referring(c: Code, what: Is, path: tuple[str, ...]) -> list[Fact]:
-    return [fact for fact in c.facts(what) if is_within(fact.source.path, path) and fact.source.is_known]
-
-
-def _disturb(c: Code, path: tuple[str, ...], spared: Root | None = None) -> None:
-    """Makes the variables that refer to objects at a path loose, because those objects may be anywhere now."""
-    for fact in _referring(c, Is.LINKED, path):
-        if c.roots[fact.variable] is not spared and not _is_debt(c, fact):
-            _loosen(c, fact)
-    for fact in _referring(c, Is.LOOSE, path):
-        c.forget(fact.__eq__)
-        c.add(fact._replace(source=fact.source._replace(is_known=False)))
-
-
-def _is_debt(c: Code, fact: Fact) -> bool:
-    return bool(c.facts(Is.OWED, c.roots[fact.variable]))
-
-
-def _vacate_root(c: Code, root: Root, *, has_heir: bool = True) -> None:
-    _vacate(c, [("", Place(root))], Effect.REPLACES, has_heir=has_heir)
-
-
-def _vacate(
-    c: Code, targets: list[tuple[str, Place]], effect: Effect, *, has_heir: bool, at: str = "", heir: Root | None = None
-) -> bool:
-    """Adjusts links after objects have left a place, or have left a container at the position `at` or at all.
-
-    With `has_heir`, the objects are not stored anywhere else, so one variable may own them now. That is `heir`, or the
-    one that was assigned last. Returns whether a debt is settled.
-    """
-    paths = [target.path if effect == Effect.REPLACES else (*target.path, ITEM) for _, target in targets]
-    is_total = not at and [(condition, target.indexes) for condition, target in targets] == [("", [])]
-    links = [fact for path in paths for fact in _referring(c, Is.LINKED, path)]
-    copies = [fact for path in paths for fact in _referring(c, Is.LOOSE, path)]
-    is_gone = has_heir or bool(at)
-    debts = {fact.variable for fact in links if _is_debt(c, fact)}
-    settled = {fact.variable for fact in _referring(c, Is.OWED, paths[0])} if is_total and has_heir else set()
-    settled |= debts if is_gone else set()
-    variables = [c.roots[fact.variable] for fact in links if fact.variable not in debts]
-    if not has_heir or settled:
-        heir = None
-    elif heir not in variables:
-        heir = max(variables, key=lambda each: each.assigned_at, default=None)
-    for (condition, target), path in zip(targets, paths, strict=True):
-        for fact in _referring(c, Is.LINKED, path):
-            if c.roots[fact.variable] is heir or fact.variable in settled:
-                _detach(c, fact, condition, target, at)
-    if is_total and has_heir and not settled and len({fact.variable for fact in links + copies}) == 1:
-        c.forget(copies.__contains__)
-    for variable in sorted(settled & debts):
-        c.check(f"{c.roots[variable].tag} == 0", _TWICE)
-    c.forget(lambda fact: fact.variable in settled or (fact.variable in debts and fact.what == Is.LINKED))
-    for path in paths:
-        _disturb(c, path, heir)
-    if heir:
-        c.add(Fact(Is.OWNER, heir.code), *[Fact(Is.DETACHED, heir.code)] * (not is_total))
-    if is_total:
-        c.forget(links.__contains__)
-    return bool(settled)
-
-
-def _detach(c: Code, fact: Fact, condition: str, target: Place, at: str) -> None:
-    variable = c.roots[fact.variable]
-    link, own = variable.links[fact.source.path]
-    tests = [condition, *(f"{a} == {b}" for a, b in zip(own.indexes, target.indexes, strict=False))]
-    if not at:
-        _unlink(c, fact, " && ".join(filter(None, tests)))
-        return
-    index = own.indexes[len(target.indexes)]
-    with c.block(f"if {' && '.join(filter(None, [f'{variable.tag} == {link}', *tests]))}"):
-        c.emit(f"if {index} == {at} {{ {variable.tag} = 0; }} else if {index} > {at} {{ {index} -= 1; }}")
-
-
-def release(c: Code, variables: list[Root]) -> None:
-    """Ends variables. Their objects pass to the variables that refer to them."""
-    ended = {each.code for each in variables}
-    c.forget(lambda fact: fact.variable in ended)
-    for variable in variables:
-        _vacate_root(c, variable)
-
-
 def _check_changeable(c: Code, place: Place) -> None:
     root, changed = place.root, sort(inner(place.type))
     if root.kind == Kind.CONSTANT:
@@ -302,7 +161,7 @@ def _propagate(c: Code, place: Place, step: tuple[Step, ...], effect: Effect) ->
         c.wrote(Write((*path, *(each.name for each in step)), effect, changed))
     for fact in c.facts(Is.LINKED):
         other, length = c.roots[fact.variable], len(fact.source.path)
-        if other is not variable and not _is_debt(c, fact):
+        if other is not variable and not links.is_debt(c, fact):
             if inner_paths := [path[length:] for path in paths if is_within(path, fact.source.path)]:
                 link, own = other.links[fact.source.path]
                 widen(c, Place(other), inner(own.type))
@@ -334,7 +193,7 @@ def move(c: Code, container: Value, work: Callable[[str], None], *, at: str = ""
     work(container.place.code(is_unwrapped=True, is_mutable=True))
     targets = c.resolved(container.place)
     _propagate(c, container.place, (), Effect.MOVES)
-    return _vacate(c, targets, Effect.MOVES, has_heir=is_dropped, at=at)
+    return links.vacate(c, targets, Effect.MOVES, has_heir=is_dropped, at=at)
 
 
 def removed(c: Code, container: Value, item: Value, is_stored: bool) -> Value:
@@ -375,11 +234,11 @@ def store(c: Code, place: Place, value: Value, *, is_selection: bool = False) ->
     if not c.is_object(place.type):
         return
     if is_selection:
-        _vacate(c, targets, Effect.REPLACES, has_heir=False)
+        links.vacate(c, targets, Effect.REPLACES, has_heir=False)
         return
     variable = _linkable(c, value)
     own = [each for each in sources if not variable and not place.indexes and is_within(each.path, place.path)]
-    _vacate(c, targets, Effect.REPLACES, has_heir=not own, heir=variable)
+    links.vacate(c, targets, Effect.REPLACES, has_heir=not own, heir=variable)
     if own and place.root.kind == Kind.ATTRIBUTE:
         value = Value("", value.type, sources=tuple(each for each in sources if not (each in own and each.is_known)))
     keep(c, place, value)
@@ -399,8 +258,8 @@ def keep(c: Code, place: Place, value: Value) -> None:
     is_state = any(target.root.kind == Kind.ATTRIBUTE for _, target in targets)
     if variable and (is_state or not c.facts(Is.LINKED, variable)):
         _leave_places(c, variable)
-        _disturb(c, (variable.code,))
-        _link(c, variable, targets)
+        links.disturb(c, (variable.code,))
+        links.link(c, variable, targets)
     elif is_state:
         for source in c.sources(value):
             _take(c, source, value.type)
@@ -414,44 +273,27 @@ def keep(c: Code, place: Place, value: Value) -> None:
 
 def _leave_places(c: Code, variable: Root) -> None:
     """Takes a variable's object from the places that it is linked to."""
-    links = [variable.links[fact.source.path] for fact in c.facts(Is.LINKED, variable)]
-    in_state = [(f"{variable.tag} == {link}", own) for link, own in links if own.root.kind == Kind.ATTRIBUTE]
+    linked = [variable.links[fact.source.path] for fact in c.facts(Is.LINKED, variable)]
+    in_state = [(f"{variable.tag} == {link}", own) for link, own in linked if own.root.kind == Kind.ATTRIBUTE]
     if in_state and c.facts(Is.DETACHED, variable):
-        c.check(f"!({' || '.join(condition for condition, _ in in_state)})", _TWICE)
+        c.check(f"!({' || '.join(condition for condition, _ in in_state)})", links.TWICE)
     elif in_state:
         debt = c.debt(variable.type)
-        _link(c, debt, in_state, [Fact(Is.OWED, debt.code, Source(own.path)) for _, own in in_state])
-    for _, own in links:
+        links.link(c, debt, in_state, [Fact(Is.OWED, debt.code, Source(own.path)) for _, own in in_state])
+    for _, own in linked:
         if own.root.kind != Kind.ATTRIBUTE:
-            _give_away(c, Source(own.path), variable)
+            links.give_away(c, Source(own.path), variable)
         elif not c.facts(Is.DETACHED, variable):
-            _disturb(c, own.path, variable)
-
-
-def taken_by(variable: str) -> tuple[str, ...]:
-    """Returns the source path of a local container from which this variable's object has been stored."""
-    return *SOMEWHERE.path, variable
-
-
-def _give_away(c: Code, source: Source, taker: Root | None = None) -> None:
-    """Makes a local variable loose, because its objects at the source have another owner now."""
-    root = c.roots[source.path[0]]
-    if root.kind == Kind.BORROWED:
-        c.take_parameter(root, is_changed=False)
-    _disturb(c, source.path, taker)
-    holders = {root.code}
-    holders |= {fact.variable for fact in c.facts(Is.LINKED) if is_within(source.path[:-1], fact.source.path)}
-    loose = Source(taken_by(taker.code if taker else ""), len(source.path) > 1, False)
-    c.add(*(Fact(Is.LOOSE, holder, loose) for holder in holders))
+            links.disturb(c, own.path, variable)
 
 
 def _take(c: Code, source: Source, of: t.Type) -> None:
     if not source.is_known:
         raise Unsupported(f"this may store one object in two places: store a {_COPY}")
     if c.roots[source.path[0]].kind != Kind.ATTRIBUTE:
-        _give_away(c, source)
+        links.give_away(c, source)
         return
-    _disturb(c, source.path)
+    links.disturb(c, source.path)
     c.add(Fact(Is.OWED, c.debt(of).code, Source(source.path)))
 
 
@@ -475,7 +317,7 @@ def carried(c: Code, facts: frozenset[Fact], loop_variables: set[str]) -> set[Fa
             c.debts[earlier := fact.variable.removesuffix(_EARLIER) + _EARLIER] = c.debts[fact.variable]
             c.roots.setdefault(earlier, replace(c.roots[fact.variable], code=earlier, links={}))
             found.add(fact._replace(variable=earlier))
-        elif fact.variable not in c.debts and fact.source.path not in map(taken_by, loop_variables):
+        elif fact.variable not in c.debts and fact.source.path not in map(links.taken_by, loop_variables):
             is_anywhere = is_within(fact.source.path, SOMEWHERE.path)
             found.add(fact._replace(source=fact.source._replace(path=SOMEWHERE.path)) if is_anywhere else fact)
     return found

@@ -383,7 +383,7 @@ class Module:
     def _arm(self, variant: Variant) -> list[str]:
         """Calls the method of a message, and replies with its result."""
         signature = variant.message.signature
-        c = Code(self, location_of(signature.function), variant.message.name)
+        c = Code(self, signature.function, variant.message.name)
         names = [c.name(each) for each, _ in variant.fields]
         passed = [f"{'&' * of.is_container}{each}" for each, (_, of) in zip(names, signature.parameters, strict=False)]
         function = self.function(signature.function, True, None)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import abc
 import ast
 import contextlib
+import inspect
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -12,13 +14,13 @@ from typing import TYPE_CHECKING, Any
 
 from .._schema import types as t
 from .._schema.classes import Signature, own_members, visible_names
-from .._schema.source import Consequence, Location, Unsupported, blamed, location_of
+from .._schema.source import Consequence, Location, Unsupported, blamed
 from .._schema.trees import tree_of
-from . import objects, sequences
+from . import library, objects, sequences
 from .code import UNKNOWN, Code, Target, Value, at_place, loaded, operation
 from .inference import grown
 from .places import Kind, Place, Root, attribute_code
-from .values import as_tuple, constant, items_of, present, storable, variable_type
+from .values import as_tuple, assign, constant, items_of, present, storable, variable_type
 
 if TYPE_CHECKING:
     from .program import Module
@@ -86,9 +88,11 @@ class Frame:
         return {name: variable for name, variable in found.items() if variable}
 
 
-class Scope(Code):
+class Scope(Code, abc.ABC):
+    """The interface through which the modules for expressions descend into the syntax tree. `Body` implements it."""
+
     def __init__(self, module: Module, signature: Signature) -> None:
-        super().__init__(module, location_of(signature.function), signature.function.__name__)
+        super().__init__(module, signature.function, signature.function.__name__)
         self.signature = signature
         self.frames = [Frame(signature.function, signature.function)]
         self.position: tuple[int | None, ...] = ()
@@ -99,26 +103,32 @@ class Scope(Code):
     def frame(self) -> Frame:
         return self.frames[-1]
 
+    @abc.abstractmethod
     def expr(self, node: ast.expr, want: t.Type | None = None) -> Value:
         """Translates an expression. `want` guides literals and branches, and the caller converts the result."""
-        raise NotImplementedError
 
+    @abc.abstractmethod
     def condition(self, node: ast.expr) -> Value:
         """Translates an expression of which only the truth matters."""
-        raise NotImplementedError
 
+    @abc.abstractmethod
     def inline(self, function: FunctionType, arguments: dict[str, Value], *, is_method: bool = False) -> Value:
         """Translates the body of a function in place of its call."""
-        raise NotImplementedError
 
+    @abc.abstractmethod
     def call_nested(self, tree: ast.FunctionDef, call: ast.Call) -> Value:
-        raise NotImplementedError
+        """Like `inline`, for a function that is defined in the current one."""
 
-    def capture(self, variable: Root, value: Value) -> None:
-        objects.assign(self, variable, value)
-
-    def release(self, variables: list[Root]) -> None:
-        objects.release(self, variables)
+    def library(self, name: str, *arguments: Value) -> Value:
+        """Inlines a function of the module `library`."""
+        function = getattr(library, name)
+        try:
+            bound = inspect.signature(function).bind(*arguments)
+        except TypeError:
+            raise Unsupported(f"these arguments of `{name}` are not supported: pass its plain ones") from None
+        bound.apply_defaults()
+        given = {name: it if isinstance(it, Value) else constant(self, it) for name, it in bound.arguments.items()}
+        return self.inline(function, given)
 
     def needs_context(self) -> None:
         """Only the methods of the actor have `ctx`, so any other function that uses it is inlined into one."""
@@ -133,12 +143,6 @@ class Scope(Code):
         """Translates `time.time()`."""
         self.read_clock(reader)
         return replace(operation("ctx.now_us() as f64 / 1e6", t.FLOAT), is_float=True)
-
-    def take_parameter(self, parameter: Root, *, is_changed: bool) -> None:
-        self.is_self_contained = False
-        if is_changed:
-            self.module.learn((self.frames[0].key, "changes", parameter.code), parameter.type)
-            raise Consequence
 
     @contextlib.contextmanager
     def at(self, node: ast.expr | ast.stmt | ast.pattern | ast.excepthandler) -> Iterator[None]:
@@ -260,7 +264,7 @@ class Scope(Code):
             self.module.learn(variable.key, of)
             raise Consequence
         try:
-            objects.assign(self, variable, value, is_named=True)
+            assign(self, variable, value, is_named=True)
         except Unsupported as error:
             raise type(error)(f"cannot assign to {variable.name}: {error}") from None
 

@@ -322,8 +322,6 @@ def method(c: Code, value: Value, name: str, arguments: list[Value], want: t.Typ
             objects.move(c, container, lambda ring: c.emit(f"{ring}.clear();"), is_dropped=True)
         case "reverse", []:
             objects.move(c, container, lambda ring: _reverse(c, container, ring))
-        case "rotate", [*steps] if is_deque and len(steps) < 2:
-            c.library("rotate", container, *steps)
         case ("pop", []) | ("popleft", []) if is_deque or name == "pop":
             detail = f"pop from {'an empty deque' if is_deque else 'empty list'}"
             at = position(c, container, constant(c, -1 if name == "pop" else 0), detail)

@@ -25,7 +25,7 @@ from .code import NOTHING, UNKNOWN, Catcher, Target, Value
 from .inference import common, grown
 from .places import Effect, Flow, Kind, Root
 from .scope import Frame, Result, Scope, stored_names
-from .values import constant, outgoing, variable_type
+from .values import outgoing, variable_type
 
 if TYPE_CHECKING:
     from .program import Module
@@ -196,16 +196,6 @@ class Body(Scope):
         objects.check_settled(self)
         self.emit(code)
         self.is_reachable = False
-
-    def library(self, name: str, *arguments: Value) -> Value:
-        function = getattr(library, name)
-        try:
-            bound = inspect.signature(function).bind(*arguments)
-        except TypeError:
-            raise Unsupported(f"these arguments of `{name}` are not supported: pass its plain ones") from None
-        bound.apply_defaults()
-        given = {name: it if isinstance(it, Value) else constant(self, it) for name, it in bound.arguments.items()}
-        return self.inline(function, given)
 
     def _is_defined_once(self, node: ast.FunctionDef) -> bool:
         return node in self.frame.tree.body and list(stored_names(self.frame.tree)).count(node.name) == 1

@@ -8,7 +8,8 @@ from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import sequences
-from .code import UNKNOWN, Code, Mismatch, Value, chained, operation, temporary
+from .code import UNKNOWN, Mismatch, Value, chained, operation, temporary
+from .scope import Scope
 from .values import by_case, by_member, constant, integer, items_of, joined_text
 
 _JOINED_BYTES_MAX = 1024
@@ -36,13 +37,13 @@ _TESTS = {
 } | dict.fromkeys(("isdecimal", "isdigit", "isnumeric"), (_UPPER | _LOWER | _SPACE | _OTHER, _DIGIT))
 
 
-def as_text(c: Code, value: Value) -> Value:
+def as_text(c: Scope, value: Value) -> Value:
     """Turns the member of an enum that derives from `str` into its text."""
     is_enum = isinstance(value.type, t.Enum) and issubclass(value.type.cls, str)
     return by_member(c, value, lambda member: member.value) if is_enum else value
 
 
-def _text(c: Code, value: Value) -> Value:
+def _text(c: Scope, value: Value) -> Value:
     if len(value.type.members) > 1:
         return by_case(c, value, lambda member: _text(c, member))
     value = as_text(c, value)
@@ -51,11 +52,11 @@ def _text(c: Code, value: Value) -> Value:
     return value
 
 
-def variable(c: Code, value: Value) -> Value:
+def variable(c: Scope, value: Value) -> Value:
     return c.typed(_text(c, value))
 
 
-def _bytes(c: Code, value: Value) -> tuple[str, str]:
+def _bytes(c: Scope, value: Value) -> tuple[str, str]:
     """Returns variables with the padded bytes of a text, and with their number."""
     text = variable(c, value)
     padded = c.let(f"{text.code}.padded_bytes()", t.List(t.Int("u8"), capacity(text)))
@@ -67,7 +68,7 @@ def capacity(value: Value) -> int:
     return value.type.size
 
 
-def length(c: Code, value: Value) -> Value:
+def length(c: Scope, value: Value) -> Value:
     """Counts the bytes that begin a character."""
     if value.constant is not UNKNOWN:
         return constant(c, len(value.constant))
@@ -75,7 +76,7 @@ def length(c: Code, value: Value) -> Value:
     return c.let(f"{padded}.iter().filter(|byte| **byte != 0 && **byte >> 6 != 2).count() as i64", t.INT)
 
 
-def joined(c: Code, parts: Sequence[Value], of: t.Type | None = None) -> Value:
+def joined(c: Scope, parts: Sequence[Value], of: t.Type | None = None) -> Value:
     """Concatenates texts. `of` is a smaller type that is known to suffice."""
     texts = [_text(c, part) for part in parts]
     if all(each.constant is not UNKNOWN for each in texts):
@@ -85,7 +86,7 @@ def joined(c: Code, parts: Sequence[Value], of: t.Type | None = None) -> Value:
     return joined_text(c, texts, of if isinstance(of, t.Text) else t.Text(most))[0]
 
 
-def padded(c: Code, text: Value, width: int, fill: str, *, is_left: bool) -> Value:
+def padded(c: Scope, text: Value, width: int, fill: str, *, is_left: bool) -> Value:
     """Like `ljust` or `rjust`. The constant width keeps the result's capacity small."""
     text, filler = variable(c, text), c.typed(constant(c, fill))
     made = c.let('""', t.Text(capacity(text) + width * capacity(filler)), mutable=True)
@@ -98,7 +99,7 @@ def padded(c: Code, text: Value, width: int, fill: str, *, is_left: bool) -> Val
     return made
 
 
-def _call(c: Code, name: str, text: Value, of: t.Type, *arguments: object) -> Value:
+def _call(c: Scope, name: str, text: Value, of: t.Type, *arguments: object) -> Value:
     """Calls one of the `helpers`. The sizes of its texts are part of its name."""
     given = [variable(c, each) if isinstance(each, Value) else each for each in (text, *arguments)]
     sizes = [capacity(each) for each in given if isinstance(each, Value)]
@@ -107,41 +108,41 @@ def _call(c: Code, name: str, text: Value, of: t.Type, *arguments: object) -> Va
     return c.let(f"py_{name}_{'_'.join(map(str, sizes))}({codes})", of)
 
 
-def size(c: Code, text: Value) -> Value:
+def size(c: Scope, text: Value) -> Value:
     return c.let(f"{variable(c, text).code}.len() as i64", t.INT)
 
 
-def cut(c: Code, text: Value, start: Value, end: Value) -> Value:
+def cut(c: Scope, text: Value, start: Value, end: Value) -> Value:
     return _call(c, "cut", text, _text(c, text).type, start.code, end.code)
 
 
-def find_bytes(c: Code, text: Value, part: Value, start: Value) -> Value:
+def find_bytes(c: Scope, text: Value, part: Value, start: Value) -> Value:
     return _call(c, "find", text, t.INT, part, start.code)
 
 
-def space_at(c: Code, text: Value, offset: Value) -> Value:
+def space_at(c: Scope, text: Value, offset: Value) -> Value:
     return _call(c, "space", text, t.INT, offset.code)
 
 
-def byte_at(c: Code, text: Value, offset: Value) -> Value:
+def byte_at(c: Scope, text: Value, offset: Value) -> Value:
     return c.let(f"{variable(c, text).code}.padded_bytes()[{offset.code}] as i64", t.INT)
 
 
-def digest(c: Code, name: str, text: Value) -> Value:
+def digest(c: Scope, name: str, text: Value) -> Value:
     """Returns the `hexdigest()` of a hash from `hashlib`, or the CRC-32."""
     return _call(c, _DIGESTS[name][0], text, _DIGESTS[name][1])
 
 
-def _between(c: Code, text: Value, start: str, end: str, of: t.Type) -> Value:
+def _between(c: Scope, text: Value, start: str, end: str, of: t.Type) -> Value:
     """Returns the characters between two positions."""
     return _call(c, "cut", text, of, *(_call(c, "offset", text, t.INT, each).code for each in (start, end)))
 
 
-def character(c: Code, text: Value, at: str) -> Value:
+def character(c: Scope, text: Value, at: str) -> Value:
     return _between(c, text, at, f"{at} + 1", _CHARACTER)
 
 
-def subscript(c: Code, text: Value, index: Value) -> Value:
+def subscript(c: Scope, text: Value, index: Value) -> Value:
     text = c.hold(_text(c, text))
     count = length(c, text)
     at = sequences.from_end(c, index, count)
@@ -149,7 +150,7 @@ def subscript(c: Code, text: Value, index: Value) -> Value:
     return character(c, text, at)
 
 
-def sliced(c: Code, text: Value, start: Value, stop: Value, step: Value) -> Value:
+def sliced(c: Scope, text: Value, start: Value, stop: Value, step: Value) -> Value:
     text = c.hold(_text(c, text))
     first, end = sequences.bounds(c, length(c, text), start, stop)
     if not (adapter := sequences.stepping(start, stop, step)):
@@ -160,7 +161,7 @@ def sliced(c: Code, text: Value, start: Value, stop: Value, step: Value) -> Valu
     return made
 
 
-def _join(c: Code, separator: Value, items: Value) -> Value:
+def _join(c: Scope, separator: Value, items: Value) -> Value:
     items, separator = sequences.indexable(c, items), c.typed(separator)
     if (of := sequences.type_of(items)).item == t.HOLE:
         return constant(c, "")
@@ -174,14 +175,14 @@ def _join(c: Code, separator: Value, items: Value) -> Value:
     return temporary(name, made)
 
 
-def _test(c: Code, text: Value, name: str) -> Value:
+def _test(c: Scope, text: Value, name: str) -> Value:
     forbidden, required = _TESTS[name]
     found = _call(c, "classes", text, t.INT).code
     c.check(f"{found} & {forbidden} != 0 || {found} & {_NOT_ASCII} == 0", f"ValueError: `{name}` knows only ASCII")
     return c.pure(operation("{0} & {1} == 0 && {0} & {2} != 0", t.BOOL, found, forbidden, required))
 
 
-def order(c: Code, op: str, a: Value, b: Value) -> Value:
+def order(c: Scope, op: str, a: Value, b: Value) -> Value:
     (left, left_length), (right, right_length) = _bytes(c, a), _bytes(c, b)
     common = c.let(f"{left_length}.min({right_length})", t.INT).code
     at = c.let("0", t.INT, mutable=True).code
@@ -190,7 +191,7 @@ def order(c: Code, op: str, a: Value, b: Value) -> Value:
     return c.let(f"if {at} < {common} {{ {by_byte} }} else {{ {by_length} }}", t.BOOL)
 
 
-def has(c: Code, text: Value, part: Value, where: str = "in") -> Value:
+def has(c: Scope, text: Value, part: Value, where: str = "in") -> Value:
     """Translates `in`, `startswith` or `endswith`."""
     (whole, whole_length), (wanted, count) = _bytes(c, text), _bytes(c, part)
     last, start, at = c.let(f"{whole_length} - {count}", t.INT).code, c.temporary(), c.temporary()
@@ -201,7 +202,7 @@ def has(c: Code, text: Value, part: Value, where: str = "in") -> Value:
     return c.let(f"{last} >= 0 && {is_there}", t.BOOL)
 
 
-def method(c: Code, text: Value, name: str, arguments: list[Value]) -> Value:
+def method(c: Scope, text: Value, name: str, arguments: list[Value]) -> Value:
     text = _text(c, text)
     if all(each.constant is not UNKNOWN for each in (text, *arguments)) and name in (*_CASES, *_SIDES, "join"):
         return constant(c, getattr(text.constant, name)(*(each.constant for each in arguments)))
@@ -232,7 +233,7 @@ def method(c: Code, text: Value, name: str, arguments: list[Value]) -> Value:
     raise Mismatch(f"this call of `{name}` is not supported: text has {known} and similar methods in a handler")
 
 
-def _argument(c: Code, value: Value) -> Value:
+def _argument(c: Scope, value: Value) -> Value:
     if value.type == t.NONE:
         return value
     return integer(c, value) if int in (member.python for member in value.type.members) else _text(c, value)

@@ -7,7 +7,8 @@ import datetime as dt
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import numbers
-from .code import Code, Mismatch, Value, operation, postfix
+from .code import Mismatch, Value, operation, postfix
+from .scope import Scope
 from .values import MICROSECOND, constant, integer, integer_literal, items_of, number, present
 
 OUT_OF_RANGE = "OverflowError: date value out of range"
@@ -52,13 +53,13 @@ def duration(length: Value) -> Value:
     return postfix("Duration::from_micros({.code})", t.DELTA, length)
 
 
-def _timestamp(c: Code, since_1970: Value) -> Value:
+def _timestamp(c: Scope, since_1970: Value) -> Value:
     at = c.hold(since_1970)
     c.check(f"{at.code} >= {_FIRST} && {at.code} <= {_LAST}", OUT_OF_RANGE)
     return from_micros(c, at)
 
 
-def binary(c: Code, op: str, left: Value, right: Value) -> Value:
+def binary(c: Scope, op: str, left: Value, right: Value) -> Value:
     left, right = present(c, left), present(c, right)
     if t.DATE in (left.type, right.type) and t.TIME not in (left.type, right.type):
         # A date ignores the part of a `timedelta` beyond its days.
@@ -87,7 +88,7 @@ def midnight(date: Value) -> Value:
     return postfix("{}.midnight()", t.TIME, date)
 
 
-def _divided(c: Code, a: Value, b: Value) -> Value:
+def _divided(c: Scope, a: Value, b: Value) -> Value:
     """Rounds a quotient to the nearest integer, and a half to the even one."""
     low, rest = (c.hold(numbers.binary(c, op, a, b)).atom for op in ("//", "%"))
     beyond = c.let(f"{rest}.unsigned_abs()", t.U64).code
@@ -95,35 +96,35 @@ def _divided(c: Code, a: Value, b: Value) -> Value:
     return c.let(f"{low} + ({beyond} > {missing} || ({beyond} == {missing} && {low} & 1 == 1)) as i64", t.INT)
 
 
-def from_ymd(c: Code, *fields: Value) -> Value:
+def from_ymd(c: Scope, *fields: Value) -> Value:
     return c.let(f"Date::from_ymd({', '.join(integer(c, each).code for each in fields)})", t.Option(t.DATE))
 
 
-def _date(c: Code, value: Value) -> Value:
+def _date(c: Scope, value: Value) -> Value:
     if value.type == t.DATE:
         return value
     c.may_fault(OUT_OF_RANGE)
     return c.let(f"{value.atom}.date()", t.DATE)
 
 
-def from_micros(c: Code, since_1970: Value) -> Value:
+def from_micros(c: Scope, since_1970: Value) -> Value:
     return postfix("Timestamp::from_micros({.code})", t.TIME, since_1970)
 
 
-def fields(c: Code, value: Value) -> list[Value]:
+def fields(c: Scope, value: Value) -> list[Value]:
     """Returns the arguments that would make a date or a time."""
     return [*_calendar(c, value), *(attribute(c, value, name) for name in _ATTRIBUTES[value.type])]
 
 
-def _calendar(c: Code, value: Value) -> tuple[Value, ...]:
+def _calendar(c: Scope, value: Value) -> tuple[Value, ...]:
     return items_of(c, c.let(f"{_date(c, value).atom}.ymd()", t.Tuple((t.INT,) * len(_CALENDAR))))
 
 
-def _days(c: Code, value: Value) -> Value:
+def _days(c: Scope, value: Value) -> Value:
     return c.let(f"{_date(c, value).atom}.as_days()", t.INT)
 
 
-def construct(c: Code, arguments: dict[str, Value]) -> Value:
+def construct(c: Scope, arguments: dict[str, Value]) -> Value:
     """Translates `timedelta(…)`."""
     amounts = {unit: number(c, amount) for unit, amount in arguments.items()}
     total = constant(c, 0)
@@ -136,7 +137,7 @@ def construct(c: Code, arguments: dict[str, Value]) -> Value:
     return duration(total)
 
 
-def _from_float(c: Code, amount: Value, unit: int) -> Value:
+def _from_float(c: Scope, amount: Value, unit: int) -> Value:
     """Like CPython, scales the whole part exactly and the fraction as a float, and rounds a half to even."""
     exact = numbers.strict(c, "*", numbers.whole(c, f"{amount.atom}.trunc()"), constant(c, unit))
     scaled = c.let(f"({amount.atom} - {amount.atom}.trunc()) * {float(unit)}", t.FLOAT).code
@@ -146,7 +147,7 @@ def _from_float(c: Code, amount: Value, unit: int) -> Value:
     return numbers.strict(c, "+", total, c.let(f"if {is_kept} {{ 0 }} else {{ {rest}.round() as i64 }}", t.INT))
 
 
-def attribute(c: Code, value: Value, name: str) -> Value:
+def attribute(c: Scope, value: Value, name: str) -> Value:
     if name in _CALENDAR and value.type != t.DELTA:
         return _calendar(c, value)[_CALENDAR.index(name)]
     if name not in (known := _ATTRIBUTES[value.type]):
@@ -156,7 +157,7 @@ def attribute(c: Code, value: Value, name: str) -> Value:
     return c.pure(postfix("{}.rem_euclid({})", t.INT, units, wraps_at) if wraps_at else units)
 
 
-def method(c: Code, value: Value, name: str) -> Value:
+def method(c: Scope, value: Value, name: str) -> Value:
     if (value.type, name) in ((t.DELTA, "total_seconds"), (t.TIME, "timestamp")):
         return numbers.binary(c, "/", micros(value), constant(c, _SECOND))
     if value.type != t.DELTA and name in ("weekday", "isoweekday"):

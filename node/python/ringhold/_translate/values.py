@@ -19,7 +19,7 @@ from .._declare import LATER
 from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
-from . import inference
+from . import inference, links
 from .code import (
     NOTHING,
     UNKNOWN,
@@ -35,7 +35,7 @@ from .code import (
     quoted,
     temporary,
 )
-from .places import SOMEWHERE, Place, Step, inside
+from .places import SOMEWHERE, Place, Root, Step, inside
 
 OVERFLOW = "OverflowError: the number does not fit into 64 bits"
 INEXACT = "OverflowError: the integer is beyond 2**53"
@@ -381,6 +381,10 @@ def _collection(c: Code, value: Value, want: t.Container) -> Value:
     return made
 
 
+def assign(c: Code, variable: Root, value: Value, *, is_named: bool = False) -> None:
+    links.bind(c, variable, value, convert(c, value, variable.type).code, is_named=is_named)
+
+
 def outgoing(c: Code, value: Value, want: t.Type) -> Value:
     """Converts a reply. Its receiver gets an equal collection of the declared class."""
     for member in want.members:
@@ -581,7 +585,7 @@ def choose(c: Code, arms: list[Arm], want: t.Type | None, around: str | None = N
             c.lines += lines
             if value and variable:
                 with c.maybe():
-                    c.capture(variable, value)
+                    assign(c, variable, value)
             elif value and (code := convert(c, value, result.type).code):
                 c.emit(f"{result.code} = {code};")
     if around:
