@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from .._schema import types as t
 from .._schema.source import Consequence, Location, Unsupported, location_of
 from . import links
+from .helpers import Helper
 from .places import SOMEWHERE, Effect, Fact, Flow, Is, Kind, Place, Root, Source, Write, inside, sorts
 
 if TYPE_CHECKING:
@@ -144,6 +145,8 @@ def exception_cause(raised: type, detail: str) -> str:
 class Line(NamedTuple):
     text: str
     origin: Location
+    continues: bool = False
+    """Whether it belongs to the block before it: it is the closing brace, or an `else`."""
 
 
 @dataclass
@@ -207,6 +210,7 @@ class Code:
         self.writes: list[Write] = []
         self.reads: list[str] = []
         """The Rust names that have been read: attributes, variables, positions of loops, and `STATE` by a call."""
+        self.helpers: set[Helper] = set()
         self.flow = Flow()
         self.roots: dict[str, Root] = {}
         """By their names in Rust."""
@@ -233,14 +237,22 @@ class Code:
         self._temporaries += 1
         return self._names.new(f"t{self._temporaries}")
 
-    def emit(self, text: str) -> None:
-        self.lines.append(Line(text, self.location))
+    def helper(self, template: str, *sizes: int) -> str:
+        """Returns the name of one of the `helpers`, which the translation then includes."""
+        self.helpers.add(helper := Helper(template, sizes))
+        return helper.name
+
+    def emit(self, text: str, *, continues: bool = False) -> None:
+        self.lines.append(Line(text, self.location, continues))
+
+    def close(self) -> None:
+        self.emit("}", continues=True)
 
     @contextlib.contextmanager
-    def block(self, head: str) -> Iterator[None]:
-        self.emit(f"{head} {{")
+    def block(self, head: str, *, continues: bool = False) -> Iterator[None]:
+        self.emit(f"{head} {{", continues=continues)
         yield
-        self.emit("}")
+        self.close()
 
     @contextlib.contextmanager
     def aside(self, lines: list[Line] | None = None) -> Iterator[list[Line]]:

@@ -27,6 +27,7 @@ _ROUNDINGS = {
 _OPERATORS = {op: f"{{}} {op} {{}}" for op in "+-*/%"} | {"//": "{}.div_trunc({})"}
 # Like the unary plus, a negation removes the sign of zero.
 _SIGNS = {"-": "-{}", "abs": "{}.abs()", "+": "-(-{})"}
+_FIXED = t.Text(56)
 _TRAPS = {decimal.DivisionByZero, decimal.InvalidOperation, decimal.Overflow}
 
 
@@ -68,10 +69,10 @@ def make(c: Scope, value: Value) -> Value:
     if not isinstance(value.type, t.Text):
         return replace(operand(c, value), type=t.DECIMAL)
     text, read = texts.variable(c, value), c.temporary()
-    c.emit(f"let mut {read} = py_decimal_read_{texts.capacity(text)}({text.code});")
+    c.emit(f"let mut {read} = {c.helper('decimal_read', texts.capacity(text))}({text.code});")
     with c.block(f"if {read}.0 != 0"), c.maybe():
         text = texts.variable(c, texts.method(c, text, "strip", []))
-        c.emit(f"{read} = py_decimal_read_{texts.capacity(text)}({text.code});")
+        c.emit(f"{read} = {c.helper('decimal_read', texts.capacity(text))}({text.code});")
     c.check(f"{read}.0 != 2", "OverflowError: the text has too many digits, is not finite, or is not ASCII")
     c.require(f"{read}.0 == 0", decimal.InvalidOperation, "the text is no decimal")
     return c.let(f"{read}.1", t.DECIMAL)
@@ -144,7 +145,8 @@ def fixed(c: Scope, value: Value, power: int, places: int, group: str) -> tuple[
     own = operand(c, value).atom
     if places >= 0:
         own = _computed(c, f"{own}.round({own}.places().min({places + power}))").code
-    digits = c.unwrap(f"py_decimal_digits_56({own}, {power}, {places}, {ord(group or chr(0))})", t.Text(56), BEYOND)
+    call = f"{c.helper('decimal_digits', _FIXED.size)}({own}, {power}, {places}, {ord(group or chr(0))})"
+    digits = c.unwrap(call, _FIXED, BEYOND)
     return f"{own}.is_sign_negative()", digits
 
 

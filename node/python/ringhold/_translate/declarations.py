@@ -20,8 +20,8 @@ def variant(name: str, fields: t.Fields, given: Mapping[str, Any]) -> str:
     return f"{name} {{ {inside} }}," if fields else f"{name},"
 
 
-def enum(name: str, members: Mapping[str, t.Type]) -> list[str]:
-    variants = (variant(label, t.variant_fields(of), defaults.of_record(of)) for label, of in members.items())
+def enum(name: str, members: Mapping[str, t.Type], *, has_defaults: bool = True) -> list[str]:
+    variants = (variant(label, t.variant_fields(of), _defaults(of, has_defaults)) for label, of in members.items())
     return [f"pub enum {name} {{", *variants, "}"]
 
 
@@ -30,13 +30,17 @@ def struct(name: str, fields: t.Fields, given: Mapping[str, Any]) -> list[str]:
     return [f"pub struct {name} {{", *lines, "}"]
 
 
-def value_type(of: t.Type) -> list[str]:
+def value_type(of: t.Type, *, has_defaults: bool = True) -> list[str]:
     """Declares a record, an enum or a union."""
     if isinstance(of, t.Enum):
         return [f"pub enum {of.rust} {{", *(f"{t.identifier(member.name)}," for member in of.cls), "}"]
     if isinstance(of, t.Record) and of.fields:
-        return struct(of.rust, of.fields, defaults.of_record(of))
-    return enum(of.rust, {member.label: member for member in of.members})
+        return struct(of.rust, of.fields, _defaults(of, has_defaults))
+    return enum(of.rust, {member.label: member for member in of.members}, has_defaults=has_defaults)
+
+
+def _defaults(of: t.Type, has_defaults: bool) -> Mapping[str, Any]:
+    return defaults.of_record(of) if has_defaults else {}
 
 
 def has_default(of: t.Type, given: Mapping[str, Any], name: str) -> bool:

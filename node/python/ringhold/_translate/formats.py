@@ -149,7 +149,7 @@ def _quoted(c: Scope, text: Value) -> Value:
 
 def _digits(c: Scope, magnitude: str, least: str, places: int, group: str, width: int) -> Value:
     size = max(_DIGITS_BYTES if places or group else 20, width + 1)
-    return c.let(f"py_digits_{size}({magnitude}, {least}, {places}, {ord(group or chr(0))})", t.Text(size))
+    return c.let(f"{c.helper('digits', size)}({magnitude}, {least}, {places}, {ord(group or chr(0))})", t.Text(size))
 
 
 def _sign(c: Scope, is_negative: str, sign: str) -> Value:
@@ -190,7 +190,8 @@ def _number(c: Scope, value: Value, options: dict[str, str]) -> Value:
         c.check(f"{x}.to_bits() != 1u64 << 63", "ValueError: cannot tell whether this zero has a sign")
     prefix = _sign(c, f"{x}.to_bits() >> 63 == 1 && !{x}.is_nan()", options["sign"])
     with c.aside() as finite:
-        scaled = c.unwrap(f"py_scaled({x}.abs(), {10.0**places})", t.FLOAT, "OverflowError: too many digits to format")
+        call = f"{c.helper('scaled')}({x}.abs(), {10.0**places})"
+        scaled = c.unwrap(call, t.FLOAT, "OverflowError: too many digits to format")
         least = f"({width - bool(places) - len(suffix)} - {prefix.code}.len() as i64).max({places + 1})"
         digits = _digits(c, f"{scaled.code} as u64", least, places, options["group"], width)
     with c.aside() as other:

@@ -11,6 +11,7 @@ from .._schema.classes import Signature
 from .._schema.source import Unsupported
 from . import decimals, effects
 from .code import NOTHING, Line, loaded
+from .helpers import Helper
 from .inference import widened
 from .places import Fact, Is, Kind, Place, Root, Write
 from .statements import Body
@@ -28,6 +29,7 @@ class Function:
     writes: list[Write]
     """Its changes to the state."""
     reads: list[str]
+    helpers: set[Helper]
     is_self_contained: bool
     """Whether it keeps, changes and returns no object of its caller. Otherwise its calls are inlined."""
     defers: bool
@@ -59,10 +61,10 @@ def translate(module: Module, name: str, signature: Signature, is_method: bool, 
         declarations = [_declaration(body, each) for each in body.declarations]
     result = "" if signature.result == t.NONE or body.defers else f" -> {signature.result.rust}"
     head = [f"fn {name}({', '.join(parameters)}){result} {{", *declarations]
-    lines = [*(Line(text, start) for text in head), *body.lines, Line("}", start)]
+    lines = [*(Line(text, start) for text in head), *body.lines, Line("}", start, continues=True)]
     writes = [write for write in dict.fromkeys(body.writes) if body.is_attribute(write.path[0])]
     reads = [code for code in dict.fromkeys(body.reads) if body.is_attribute(code)]
-    return Function(name, signature, lines, writes, reads, body.is_self_contained, body.defers)
+    return Function(name, signature, lines, writes, reads, body.helpers, body.is_self_contained, body.defers)
 
 
 def _parameter(body: Body, name: str, of: t.Type) -> str:

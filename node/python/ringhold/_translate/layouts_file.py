@@ -6,7 +6,6 @@ The first start declares them as former versions. From then on, the cluster keep
 from __future__ import annotations
 
 import json
-import re
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
@@ -98,18 +97,24 @@ def _paths(parts: dict[str, Shape], parent: str) -> Iterator[str]:
 
 
 def _items(module: Module) -> list[str]:
+    """Returns the declarations of a layout. Defaults are no part of it."""
     actor, variants = module.actor, module.variants()
     fields = [*actor.state, *(each for variant in variants for each in variant.fields)]
     fields += [each for reply in module.replies.values() for each in t.variant_fields(reply)]
     used = {part.rust: part for _, of in fields for part in of.walk() if isinstance(part, t.Named | t.Union)}
     rust = [f"pub type Key = {actor.key.rust};", *declarations.struct("State", _plain(actor.state), {})]
     rust += ["pub enum Message {", *(declarations.variant(it.name, _plain(it.fields), {}) for it in variants), "}"]
-    rust += declarations.enum("Reply", module.replies)
-    rust += [line for name in sorted(used) for line in declarations.value_type(used[name])]
-    # Defaults are no part of a layout.
-    return [re.sub(r"#\[default\(.*?\)\] ", "", line) for line in rust]
+    rust += declarations.enum("Reply", module.replies, has_defaults=False)
+    rust += [line for name in sorted(used) for line in declarations.value_type(used[name], has_defaults=False)]
+    return rust
 
 
 def _plain(fields: t.Fields) -> t.Fields:
-    """Replaces askers by ids, which have the same layout and need no other module."""
-    return tuple((name, t.Simple(object, re.sub(r"(\w+::)?\bAsker\b", "ActorId", of.rust), "")) for name, of in fields)
+    return tuple((name, _without_askers(of)) for name, of in fields)
+
+
+def _without_askers(of: t.Type) -> t.Type:
+    """Replaces askers by ids, which have the same layout and need no other module. A declared type keeps its name."""
+    if isinstance(of, t.Asker):
+        return t.Simple(object, "ActorId", "")
+    return of if isinstance(of, t.Named | t.Union) else of.with_parts([_without_askers(part) for part in of.parts])

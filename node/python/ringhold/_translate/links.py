@@ -60,9 +60,10 @@ def link(c: Code, variable: Root, targets: list[tuple[str, Place]], facts: Itera
         number, own = variable.links[target.path]
         target.root.is_target = True
         indexes = "".join(f"{a} = {b}; " for a, b in zip(own.indexes, target.indexes, strict=True))
-        c.emit(f"{'else ' * bool(earlier)}if {condition or 'true'} {{ {indexes}{tag} = {number}; }}")
+        test = f"if {condition or 'true'} {{ {indexes}{tag} = {number}; }}"
+        c.emit(f"else {test}" if earlier else test, continues=earlier > 0)
         c.add(Fact(Is.LINKED, variable.code, Source(target.path)))
-    c.emit(f"else {{ {tag} = 0; }}" if targets else f"{tag} = 0;")
+    c.emit(f"else {{ {tag} = 0; }}" if targets else f"{tag} = 0;", continues=bool(targets))
 
 
 def _unlink(c: Code, fact: Fact, condition: str = "") -> None:

@@ -18,12 +18,7 @@ from .numbers import DOMAIN, OUTSIDE_DOMAIN, RANGE
 from .scope import Scope
 from .values import by_case, constant, integer, make_tuple, may_be_integer, number, present, real, truth
 
-_ROUNDINGS = {
-    decimal.ROUND_CEILING: "{}.ceil()",
-    decimal.ROUND_DOWN: "{}.trunc()",
-    decimal.ROUND_FLOOR: "{}.floor()",
-    decimal.ROUND_HALF_EVEN: "py_round({})",
-}
+_ROUNDINGS = {decimal.ROUND_CEILING: "ceil", decimal.ROUND_DOWN: "trunc", decimal.ROUND_FLOOR: "floor"}
 
 
 def _plain(method: str, c: Scope, x: Value, result: t.Type = t.FLOAT) -> Value:
@@ -41,7 +36,11 @@ def _rounded(rounding: str, c: Scope, x: Value) -> Value:
     if decimals.is_decimal(x):
         return decimals.whole(c, x, rounding)
     x = number(c, x)
-    return numbers.whole(c, _ROUNDINGS[rounding].format(x.atom)) if x.type == t.FLOAT else x
+    if x.type != t.FLOAT:
+        return x
+    if rounding == decimal.ROUND_HALF_EVEN:
+        return numbers.whole(c, f"{c.helper('round')}({x.atom})")
+    return numbers.whole(c, f"{x.atom}.{_ROUNDINGS[rounding]}()")
 
 
 def _round(c: Scope, x: Value, digits: Value | None = None) -> Value:
@@ -53,7 +52,7 @@ def _round(c: Scope, x: Value, digits: Value | None = None) -> Value:
     if x.type == t.INT:
         return c.library("round_integer", x, digits)
     cause = "OverflowError: the number cannot be rounded exactly to these digits"
-    return replace(c.unwrap(f"py_round_to({x.code}, {digits.code})", t.FLOAT, cause), is_float=x.is_float)
+    return replace(c.unwrap(f"{c.helper('round_to')}({x.code}, {digits.code})", t.FLOAT, cause), is_float=x.is_float)
 
 
 def _parsing(name: str, convert: Callable[[Scope, Value], Value], c: Scope, x: Value) -> Value:
@@ -143,7 +142,7 @@ def _fmod(c: Scope, x: Value, y: Value) -> Value:
 def _copysign(c: Scope, size: Value, sign: Value) -> Value:
     size, sign = real(c, size), c.hold(_signed(c, sign))
     c.check(f"!{sign.atom}.is_nan()", "ValueError: the sign of a NaN differs between devices")
-    return c.pure(postfix("py_copysign({.code}, {.code})", t.FLOAT, size, sign))
+    return c.pure(postfix("{}({.code}, {.code})", t.FLOAT, c.helper("copysign"), size, sign))
 
 
 def _scaled(factor: float, c: Scope, x: Value) -> Value:

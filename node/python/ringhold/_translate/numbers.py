@@ -138,7 +138,7 @@ def _of_floats(c: Code, op: str, a: Value, b: Value) -> Value:
         # Only the division of integers faults in Rust.
         c.emit(f"if {b.atom} == 0.0 {{ let _ = 1 / ({b.atom} as i64); }}")
     if op in ("//", "%"):
-        return c.pure(postfix("{}({.code}, {.code})", t.FLOAT, "py_mod" if op == "%" else "py_floor_div", a, b))
+        return c.pure(postfix("{}({.code}, {.code})", t.FLOAT, c.helper("mod" if op == "%" else "floor_div"), a, b))
     if op not in ("+", "-", "*", "/"):
         raise Unsupported(f"`{op}` needs integers: write `int(…)`")
     return c.pure(operation("{} {} {}", t.FLOAT, a, op, b))
@@ -156,7 +156,9 @@ def _of_integers(c: Code, op: str, a: Value, b: Value) -> Value:
         what = "exponent of an integer: write `float(…)` for the base" if op == "**" else "shift count"
         c.check(f"{b.atom} >= 0", f"ValueError: negative {what}")
     if op == "**":
-        return strict(c, "*", a, a) if b.constant == 2 else c.unwrap(f"py_pow({a.code}, {b.code})", t.INT, OVERFLOW)
+        if b.constant == 2:
+            return strict(c, "*", a, a)
+        return c.unwrap(f"{c.helper('pow')}({a.code}, {b.code})", t.INT, OVERFLOW)
     if op == ">>":
         return c.pure(operation("{} >> {}.min(63)", t.INT, a, b))
     shifted = c.let(f"{a.atom} << {b.atom}.min(63)", t.INT)

@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from types import FunctionType
-from typing import TypeGuard, TypeVar
+from typing import NamedTuple, TypeGuard, TypeVar
 
 from .._conform import conformed
 from .._schema import capacities, defaults
@@ -46,6 +46,15 @@ _CAUSES = [
 
 Origin = Location | type | None
 """The source of a line of Rust: a line of Python, or a whole class."""
+
+
+class _Row(NamedTuple):
+    """A line of the file."""
+
+    text: str
+    origin: Origin
+    quote: str = ""
+    """The end of a comment, which only helps a reader."""
 
 
 @dataclass(frozen=True)
@@ -173,22 +182,22 @@ class _Program:
             implied.add_implied(edits, module, running.get(name, ()))
         actors = [line for module in modules for line in module.lines(imported.get(module.actor.name, []))]
         shared = [line for name in sorted(self._types) for line in declarations.value_type(self._types[name])]
-        shared += helpers.lines("\n".join(text for text, _ in actors))
+        shared += helpers.lines(helper for it in modules for function in it.used() for helper in function.helpers)
         marks = [f"//@ required {it.actor.name}.{path}" for it in modules for path in required.paths(it.actor.state)]
         head = [HEADER, _EDITION, *_CAUSES, *marks, ""]
         head += ["#[ringhold::shared]", _LINTS, f"pub mod {_SHARED} {{", *shared, "}"]
-        lines = [*((text, None) for text in head), *actors]
-        text = "\n".join(_indented(text for text, _ in lines)) + "\n"
+        lines = [*(_Row(text, None) for text in head), *actors]
+        text = "\n".join(_indented(line.text + line.quote for line in lines)) + "\n"
         if len(text.encode()) > SOURCE_BYTES_MAX:
             # Without indentation and quoted Python, the file may still be within a node's limit.
-            text = "".join(re.sub(r"^(//@ line \d+).*", r"\1", line) + "\n" for line, _ in lines)
+            text = "".join(f"{line.text}\n" for line in lines)
         sites = {each.cls: list(each.sites) for each in modules}
         events = {each.cls: each.events for each in modules}
         defers = any(function and function.defers for each in modules for function in each.functions.values())
         clock_readers = {each.cls: list(each.clock_readers) for each in modules}
         return Translation(
             text,
-            [origin for _, origin in lines],
+            [line.origin for line in lines],
             sites,
             defers,
             implied,
@@ -360,7 +369,10 @@ class Module:
             raise Unsupported(f"`{function.__name__}` calls itself: write a loop, or send a message")
         return found
 
-    def lines(self, imported: list[Layout]) -> list[tuple[str, Origin]]:
+    def used(self) -> list[Function]:
+        return [each for each in self.functions.values() if each and each.name in self.called]
+
+    def lines(self, imported: list[Layout]) -> list[_Row]:
         actor, variants = self.actor, self.variants()
         version, former_versions = layouts_file.declare(self, imported)
         options = f', name = "{actor.name}"' * (self.name != actor.name) + f", version = {version}" * (version > 1)
@@ -375,10 +387,9 @@ class Module:
         head += ["}", "", *declarations.enum("Reply", self.replies), ""]
         head += ["pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {", "match message {"]
         head += [*(line for each in variants for line in self._arm(each)), "}", "}"]
-        used = [each for each in self.functions.values() if each and each.name in self.called]
-        bodies = [line for function in used for line in _marked(function)]
+        bodies = [line for function in self.used() for line in _marked(function)]
         tail = [*former_versions, "}"]
-        return [*((text, self.cls) for text in head), *bodies, *((text, self.cls) for text in tail)]
+        return [*(_Row(text, self.cls) for text in head), *bodies, *(_Row(text, self.cls) for text in tail)]
 
     def _arm(self, variant: Variant) -> list[str]:
         """Calls the method of a message, and replies with its result."""
@@ -424,16 +435,16 @@ def _about(documented: object) -> list[str]:
     return [f"/// {''.join(each for each in first if each.isprintable())}"] if first else []
 
 
-def _marked(function: Function) -> list[tuple[str, Origin]]:
+def _marked(function: Function) -> list[_Row]:
     """Adds the comments by which a node reports the lines of Python."""
-    lines: list[tuple[str, Origin]] = [("", None)]
+    lines = [_Row("", None)]
     marked = None
-    for text, location in function.lines:
-        if location != marked and text != "}" and not text.startswith("else"):
+    for text, location, continues in function.lines:
+        if location != marked and not continues:
             marked = location
             quote = f"{_printable(os.path.basename(location.file))}: {_printable(location.text)}"
-            lines.append((f"//@ line {location.line} of {quote}", location))
-        lines.append((text, location))
+            lines.append(_Row(f"//@ line {location.line}", location, f" of {quote}"))
+        lines.append(_Row(text, location))
     return lines
 
 

@@ -89,8 +89,9 @@ def _search(s: Scope, pattern: re.Pattern[str], text: Value, start: str, mode: s
     table = regex_programs.compiled(pattern).table
     program = s.module.constant(str(list(table)), t.List(_SPANS.item, len(table)))
     # The subset cannot borrow a constant.
-    copy, sizes = s.temporary(), f"{texts.capacity(text)}_{len(table)}"
-    found = f"({{ let {copy} = {program}; py_search_{sizes}({text.code}, &{copy}, {start}, {mode}) }})"
+    copy = s.temporary()
+    search = s.helper("search", texts.capacity(text), len(table))
+    found = f"({{ let {copy} = {program}; {search}({text.code}, &{copy}, {start}, {mode}) }})"
     return s.unwrap(found, _SPANS, "OverflowError: the pattern needs too deep a search for this text").code
 
 

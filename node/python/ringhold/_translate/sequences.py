@@ -263,7 +263,7 @@ def take(c: Code, container: Value, at: str, *, is_dropped: bool, method: str = 
             return
         with c.block(f"if {at} == 0"):
             c.emit(f"{ring}.pop();")
-        with c.block("else"):
+        with c.block("else", continues=True):
             _shift(c, container, f"{at}..{length(c, container).atom} - 1", "+ 1")
             c.emit(f"{ring}.pop_last();")
 

@@ -292,14 +292,19 @@ class Body(Scope):
                     with self.aside() as lines:
                         head = f"if {self._case(case, subject).atom}"
                     remaining -= set() if case.guard else patterns.covered(self, case.pattern, subject.type)
+                    is_else = number > 0 and not (remaining and lines)
                     if not remaining:
-                        head = "else" if number else ""
-                    elif lines and number:
-                        opened.enter_context(self.block("else"))
-                    elif number:
+                        head = "else" if is_else else ""
+                    elif is_else:
                         head = f"else {head}"
+                    elif number:
+                        opened.enter_context(self.block("else", continues=True))
                     self.lines += lines if remaining else []
-                    with self.block(head), self._branch(ends), self._capturing(case.pattern, subject):
+                    with (
+                        self.block(head, continues=is_else),
+                        self._branch(ends),
+                        self._capturing(case.pattern, subject),
+                    ):
                         self.statements(case.body)
                 if not remaining:
                     break
@@ -344,29 +349,30 @@ class Body(Scope):
             self.statements(node.body if test.constant else node.orelse)
             return
         head = f"if {test.atom}"
+        is_else = False
         ends: list[Flow] = []
         while True:
-            with self.block(head), self._branch(ends):
+            with self.block(head, continues=is_else), self._branch(ends):
                 self.statements(node.body)
             match node.orelse:
                 case [ast.If() as node]:
                     with self.at(node), self.aside() as lines:
                         head = f"if {self.condition(node.test).atom}"
-                    if lines:
-                        self.emit("else {")
+                    if is_else := not lines:
+                        head = f"else {head}"
+                    else:
+                        self.emit("else {", continues=True)
                         self.lines += lines
                         opened += 1
-                    else:
-                        head = f"else {head}"
                 case []:
                     ends.append(self.flow)
                     break
                 case rest:
-                    with self.block("else"), self._branch(ends):
+                    with self.block("else", continues=True), self._branch(ends):
                         self.statements(rest)
                     break
         for _ in range(opened):
-            self.emit("}")
+            self.close()
         self.arrive(ends)
 
     def _for(self, node: ast.For) -> None:

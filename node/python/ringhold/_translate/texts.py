@@ -105,7 +105,7 @@ def _call(c: Scope, name: str, text: Value, of: t.Type, *arguments: object) -> V
     sizes = [capacity(each) for each in given if isinstance(each, Value)]
     sizes += [of.size] if name == "cut" and isinstance(of, t.Text) else []
     codes = ", ".join(each.code if isinstance(each, Value) else str(each) for each in given)
-    return c.let(f"py_{name}_{'_'.join(map(str, sizes))}({codes})", of)
+    return c.let(f"{c.helper(name, *sizes)}({codes})", of)
 
 
 def size(c: Scope, text: Value) -> Value:

@@ -567,7 +567,7 @@ def by_case(c: Code, value: Value, work: Callable[[Value], Value], want: t.Type 
 
 
 def choose(c: Code, arms: list[Arm], want: t.Type | None, around: str | None = None) -> Value:
-    """Emits branches, and returns the value of the one that is taken."""
+    """Emits branches, and returns the value of the one that is taken. Without `around`, they are an `if` chain."""
     of = want or common_type(value for _, _, value in arms if value)
     variable = None
     if of == t.NONE:
@@ -580,8 +580,8 @@ def choose(c: Code, arms: list[Arm], want: t.Type | None, around: str | None = N
         c.emit(f"let {result.code}: {result.type.rust};")
     if around:
         c.emit(f"{around} {{")
-    for head, lines, value in arms:
-        with c.block(head):
+    for number, (head, lines, value) in enumerate(arms):
+        with c.block(head, continues=number > 0 and not around):
             c.lines += lines
             if value and variable:
                 with c.maybe():
@@ -589,7 +589,7 @@ def choose(c: Code, arms: list[Arm], want: t.Type | None, around: str | None = N
             elif value and (code := convert(c, value, result.type).code):
                 c.emit(f"{result.code} = {code};")
     if around:
-        c.emit("}")
+        c.close()
     return replace(result, is_float=all(value.is_float for _, _, value in arms if value))
 
 
