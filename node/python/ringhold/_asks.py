@@ -11,6 +11,8 @@ from ._codec import Codec, find_message
 from ._replies import Replies
 from .errors import Error, MessageError
 
+_ORDER = _batch.Order("`ask_many` returns its replies by position")
+
 
 class Asks:
     """One call of `ask_many`, blocking or with asyncio. The caller waits between `start` and `finish`."""
@@ -33,7 +35,7 @@ class Asks:
             self._keeps_errors = _keeps_errors(fields.pop("errors"))
         if codec:
             message, fields = codec.batch(message, fields, frame is not None)
-        self._batch, self._keys = _batch.prepare_with_keys(actors, keys, message, frame, fields)
+        self._batch, self._keys = _batch.prepare_with_keys(actors, keys, message, frame, fields, _ORDER)
 
     @classmethod
     async def aside(

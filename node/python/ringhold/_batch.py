@@ -6,11 +6,10 @@ import array
 import asyncio
 import operator
 import sys
-import warnings
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, overload
 
-from . import _frames, _native
+from . import _alignment, _frames, _native
 from ._frames import ColumnName
 from ._values import Record
 from .errors import MessageError
@@ -36,13 +35,29 @@ DEFAULT = object()
 """As the value of a field, it leaves the field out even if a frame has such a column."""
 
 
-def prepare(actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any]) -> _native.Batch:
+class Order(NamedTuple):
+    """The use that a call makes of the order of its rows, apart from matching its columns."""
+
+    reason: str
+    """Why the keys need an order, for an error."""
+    offsets: object = None
+    """A producer's offsets, as they were given."""
+
+
+def prepare(
+    actors: _native.ActorType,
+    keys: Any,
+    message: object,
+    frame: Any,
+    fields: dict[str, Any],
+    order: Order | None = None,
+) -> _native.Batch:
     """Makes the batch of a call. `fields` have priority over the columns of `frame`."""
-    return prepare_with_keys(actors, keys, message, frame, fields)[0]
+    return prepare_with_keys(actors, keys, message, frame, fields, order)[0]
 
 
 def prepare_with_keys(
-    actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any]
+    actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any], order: Order | None
 ) -> tuple[_native.Batch, Any]:
     """Like `prepare`, and also returns the column of keys, or the one key."""
     absent: list[str] = []
@@ -60,18 +75,39 @@ def prepare_with_keys(
         raise TypeError(f"column({named[0]!r}) needs a frame: pass one as the third argument")
     fields = {name: value for name, value in fields.items() if value is not DEFAULT}
     columns = {name: column for name, value in fields.items() if (column := column_of(value))}
-    if columns and isinstance(keys, set | frozenset):
-        _warn("a set has no order, so its keys may get the wrong rows of a column: pass a list")
-    keys = _keys(keys)
-    batch = _native.Batch(actors, keys, message, fields, list(columns.items()))
+    if order:
+        _alignment.require_order("keys", keys, order.reason)
+    key_column = _keys(keys)
+    batch = _native.Batch(actors, key_column, message, fields, list(columns.items()))
     if absent:
         # The column of a field with a default may be misspelt.
         raise MessageError(f"the frame has no `{absent[0]}`: add that column, or pass the field as a keyword")
-    return batch, keys
+    if _alignment.is_unordered(keys) and (name := _field_with_rows(actors, message, fields, columns)):
+        _alignment.require_order("keys", keys, f"the rows of `{name}` are matched with the keys by position")
+    # A field may be named `keys` or `offsets`.
+    labelled = {f"{message}.{name}": fields[name] for name in columns}
+    _alignment.require_same_index({"keys": keys, **labelled, "offsets": order.offsets if order else None})
+    return batch, key_column
+
+
+def _field_with_rows(
+    actors: _native.ActorType, message: object, fields: dict[str, Any], columns: dict[str, Column]
+) -> str | None:
+    """Returns the path of a field of a valid batch that has a value for each row, unless all fields are constant."""
+    for name, column in columns.items():
+        if not column.may_be_value:
+            return f"{message}.{name}"
+    try:
+        # The native module decides whether a list is one value. Only such a list is valid in a batch without keys.
+        _native.Batch(actors, column_of([]), message, fields, list(columns.items()))
+    except MessageError as error:
+        return error.path
+    return None
 
 
 def offsets(value: Any) -> Any:
     """Returns the column of a producer's offsets, or the first of consecutive ones."""
+    _alignment.require_order("offsets", value, "offsets are matched with the keys by position")
     return column_of(value) or offset(value)
 
 
@@ -82,20 +118,17 @@ def offset(value: Any) -> int:
 
 
 async def prepare_aside(
-    actors: _native.ActorType, keys: Any, message: object, frame: Any, fields: dict[str, Any]
+    actors: _native.ActorType,
+    keys: Any,
+    message: object,
+    frame: Any,
+    fields: dict[str, Any],
+    order: Order | None = None,
 ) -> _native.Batch:
     """Like `prepare`, but reads a lazy frame without holding up the event loop."""
     if _frames.is_lazy(frame):
-        return await asyncio.to_thread(prepare, actors, keys, message, frame, fields)
-    return prepare(actors, keys, message, frame, fields)
-
-
-def _warn(text: str) -> None:
-    """Points a warning at the code that has called the package."""
-    frame, level = sys._getframe(), 1
-    while frame.f_back and frame.f_globals.get("__package__") == __package__:
-        frame, level = frame.f_back, level + 1
-    warnings.warn(text, stacklevel=level)
+        return await asyncio.to_thread(prepare, actors, keys, message, frame, fields, order)
+    return prepare(actors, keys, message, frame, fields, order)
 
 
 def _resolved(value: Any, columns: dict[str, Any]) -> Any:
@@ -115,12 +148,13 @@ def hashed(text: Any, /) -> Any:
     """
     if isinstance(text, ColumnName):
         return ColumnName(text.name, is_hashed=True)
+    _alignment.require_order("text", text, "`hashed` returns its keys by position")
     column = _keys(text)
     if not isinstance(column, Column):
         return _native.hashed(text.decode() if isinstance(text, bytes) else text)
     keys = _native.hash_column(column)
     try:
-        return import_numpy().frombuffer(keys, "u8").copy()
+        return _alignment.inherit_index(text, import_numpy().frombuffer(keys, "u8").copy())
     except ImportError:
         return memoryview(keys).cast("Q").tolist()
 

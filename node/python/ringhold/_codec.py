@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterator
 from functools import cached_property
 from typing import Any
 
-from . import _batch, _native
+from . import _alignment, _batch, _native
 from ._conform import conformed, filled, is_instance, lost_member, member_of
 from ._declare import Asker, Timer
 from ._schema import defaults, hints
@@ -106,7 +106,7 @@ class Codec:
             if parameter.default is not parameter.empty and not has_frame:
                 fields.setdefault(name, parameter.default)
             if name in fields and any(map(_needs_writing, of.walk())):
-                fields[name] = _column(of, fields[name])
+                fields[name] = _alignment.inherit_index(fields[name], _column(of, fields[name]))
         return found.variant, dict.fromkeys(self._added.get(found.variant, ()), _batch.DEFAULT) | fields
 
     def reply(self, native: Any) -> Any:

@@ -49,11 +49,13 @@ class BaseProducerActors:
         if self._codec:
             self._codec.check(self._type)
         self._offsets: object = None
+        self._order = _batch.Order("a producer must give each message the same offset in every run")
 
     def at(self, offsets: Any, /) -> Self:
         """Returns the same actors for a batch with these increasing offsets: a column, or the first row's offset."""
         other = copy.copy(self)
         other._offsets = _batch.offsets(offsets)
+        other._order = self._order._replace(offsets=offsets)
         return other
 
     def _key(self, key: Key) -> _native.Key:
@@ -98,7 +100,7 @@ class ProducerActors(BaseProducerActors):
 
     def tell_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> None:
         """Sends messages as `Actors.tell_many` does. Each row takes one offset."""
-        batch = _batch.prepare(self._type, keys, *batched(self._codec, message, frame, fields))
+        batch = _batch.prepare(self._type, keys, *batched(self._codec, message, frame, fields), self._order)
         batch.produce(self._producer, self._offsets).wait()
 
 
@@ -161,7 +163,7 @@ class AsyncProducerActors(BaseProducerActors):
 
     async def tell_many(self, keys: Any, message: Message | Method, frame: Any = None, /, **fields: Any) -> None:
         """If this is cancelled, the producer's `next_offset` shows how far it got."""
-        batch = await _batch.prepare_aside(self._type, keys, *batched(self._codec, message, frame, fields))
+        batch = await _batch.prepare_aside(self._type, keys, *batched(self._codec, message, frame, fields), self._order)
         await self._run(batch.produce(self._producer, self._offsets))
 
 

@@ -10,6 +10,8 @@ import signal
 import subprocess
 import sys
 import threading
+import weakref
+from collections.abc import Set
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 
@@ -176,13 +178,148 @@ def test_a_chunked_array_with_a_schema_is_a_column(sampler):
     assert [reply.recent for reply in sampler.ask_many(fresh(2), "Push", value=Chunked())] == [[1], [2]]
 
 
-def test_a_set_of_keys_beside_a_column_warns_and_is_sent_in_its_own_order(counter):
-    keys = set(fresh(2).tolist())
-    assert len(counter.ask_many(keys, "Add", amount=1)) == 2
-    with pytest.warns(UserWarning, match="no order") as caught:
-        counter.tell_many(keys, "Add", amount=[10, 20])
-    assert [warning.filename for warning in caught] == [__file__]
-    assert [counter[key].ask("Add", amount=0).count for key in keys] == [11, 21]
+class Bag(Set):
+    """A set that is not built in."""
+
+    def __init__(self, items):
+        self.items = set(items)
+
+    def __contains__(self, item):
+        return item in self.items
+
+    def __iter__(self):
+        return iter(self.items)
+
+    def __len__(self):
+        return len(self.items)
+
+
+def counts(counter, keys):
+    return [reply.count for reply in counter.ask_many(keys, "Read")]
+
+
+@pytest.mark.parametrize("unordered", [set, frozenset, Bag, lambda items: iter(set(items))])
+def test_a_set_is_refused_wherever_its_order_matters(cluster, counter, unordered):
+    keys = fresh(2).tolist()
+    with cluster.producer(f"sets-{keys[0]}") as producer:
+        produced, by_name = producer.actors("counter"), ringhold.column("id")
+        for says, send in [
+            ("`keys`.*`Add.amount`", lambda: counter.tell_many(unordered(keys), "Add", amount=[10, 20])),
+            ("`keys`.*`Add.amount`", lambda: counter.tell_many(unordered(keys), "Add", pa.table({"amount": [1, 2]}))),
+            (
+                "`keys`.*`Add.amount`",
+                lambda: counter.tell_many(by_name, "Add", {"id": unordered(keys), "amount": [1, 2]}),
+            ),
+            ("`keys`.*replies", lambda: counter.ask_many(unordered(keys), "Add", amount=10)),
+            ("`keys`.*same offset", lambda: produced.tell_many(unordered(keys), "Add", amount=10)),
+            ("`offsets`", lambda: produced.at(unordered([1, 2])).tell_many(keys, "Add", amount=10)),
+            ("`text`.*`hashed`", lambda: ringhold.hashed(unordered("ab"))),
+        ]:
+            with pytest.raises(ringhold.MessageError, match=f"cannot use a set as {says}.*Pass a list"):
+                send()
+    with pytest.raises(ringhold.MessageError, match="Add.amount"):
+        counter.tell_many(keys, "Add", amount=unordered([10, 20]))
+    counter.tell_many(unordered(keys), "Add", amount=1)
+    assert counts(counter, keys) == [1, 1]
+
+
+def test_a_list_that_is_one_value_needs_no_order_of_the_keys(sampler):
+    keys = fresh(4).tolist()
+    sampler.tell_many(set(keys), "SetArrays", **ARRAYS)
+    with pytest.raises(ringhold.MessageError, match="a set as `keys`.*`SetArrays.grid`"):
+        sampler.tell_many(set(keys), "SetArrays", values=ARRAYS["values"], grid=GRIDS * 2)
+
+
+def test_pandas_columns_with_different_indexes_are_refused(cluster, counter):
+    staff = pd.DataFrame({"id": fresh(3), "email": ["a@x", "b@x", "c@x"], "amount": [9, 1, 5], "offset": [1, 2, 3]})
+    ranked, by_id = staff.sort_values("amount"), staff.set_index("id")
+    with cluster.producer(f"indexes-{staff.id[0]}") as producer:
+        produced = producer.actors("counter")
+        for send in (counter.tell_many, counter.ask_many, produced.tell_many):
+            for keys, frame, fields in [
+                (staff.id, None, {"amount": ranked.amount}),
+                (staff.id, ranked, {}),
+                (staff.id[:2], None, {"amount": staff.amount[1:]}),
+                (ringhold.hashed(staff.email), ranked, {}),
+                (ringhold.column("id"), {"id": staff.id, "amount": ranked.amount}, {}),
+                (ringhold.hashed(ringhold.column("email")), staff, {"amount": ranked.amount}),
+                (by_id.index, by_id.sort_values("amount"), {}),
+            ]:
+                with pytest.raises(ringhold.MessageError, match="indexes differ.*to_numpy") as raised:
+                    send(keys, "Add", frame, **fields)
+                assert "`keys`" in str(raised.value) and "`Add.amount`" in str(raised.value)
+        with pytest.raises(ringhold.MessageError, match="`keys` and `offsets`"):
+            produced.at(staff.offset).tell_many(ranked.id, "Add", ranked)
+    assert counts(counter, staff.id) == [0, 0, 0]
+
+
+def test_columns_that_line_up_are_sent(cluster, counter):
+    staff = pd.DataFrame({"id": fresh(3), "amount": [9, 1, 5]})
+    ranked, by_id = staff.sort_values("amount"), staff.set_index("id").amount
+    pairs = [
+        (ranked.id, staff.sort_values("amount").amount),
+        (staff.id, ranked.amount.reindex(staff.index)),
+        (ranked.id, ranked.amount.to_numpy()),
+        (ranked.id.tolist(), ranked.amount),
+        (by_id.index, by_id),
+        (pd.Index(ranked.id), ranked.amount),
+        (by_id.to_dict().keys(), staff.amount),
+        (staff.id.to_dict().values(), staff.amount),
+    ]
+    for keys, amounts in pairs:
+        counter.tell_many(keys, "Add", amount=amounts)
+    with cluster.producer(f"aligned-{staff.id[0]}") as producer:
+        producer.actors("counter").at(pd.Series([4, 5, 6], ranked.index)).tell_many(ranked.id, "Add", ranked)
+    assert counts(counter, staff.id) == (staff.amount * (len(pairs) + 1)).tolist()
+
+
+def test_hashed_keys_keep_an_index_only_while_they_exist():
+    emails = pd.Series(["a@x", "b@x"], index=[5, 3])
+    index, keys = weakref.ref(emails.index), ringhold.hashed(emails)
+    assert type(keys) is np.ndarray
+    del emails, keys
+    assert index() is None
+
+
+def test_the_columns_of_a_class_are_checked_although_they_are_converted(load):
+    shop = load("""
+class Shop(ringhold.Actor):
+    tags: set[int]
+    def sell(self, price: decimal.Decimal, tags: Annotated[set[int], 4], count: int = 1) -> None:
+        self.tags = set(tags)
+""").Shop
+    sales = pd.DataFrame({"price": [Decimal(2), Decimal(1)], "tags": [{1}, {2, 3}], "count": [1, 2]})
+    ranked = sales.sort_values("price")
+    with ringhold.start(actors=shop, timeout=120) as cluster:
+        shops = cluster.actors(shop)
+        with pytest.raises(ringhold.MessageError, match="`Sell.price` and `Sell.tags`"):
+            shops.tell_many([1, 2], "sell", price=sales.price, tags=ranked.tags)
+        shops.tell_many({1, 2}, "sell", price=Decimal(1), tags={7, 8})
+        shops.ask_many([3, 4], "sell", price=ranked.price, tags=ranked.tags, count=ranked["count"])
+        assert [shops[key].tags for key in (1, 2, 3, 4)] == [{7, 8}, {7, 8}, {2, 3}, {1}]
+
+
+def test_asyncio_refuses_rows_that_may_not_line_up(cluster):
+    keys, amounts = pd.Series(fresh(2)), pd.Series([1, 2], index=[1, 0])
+
+    async def main():
+        async with (
+            await ringhold.aio.connect(cluster.address, data_dir=cluster.data_dir, timeout=60) as connected,
+            await connected.producer(f"awaited-{keys[0]}") as producer,
+        ):
+            counter, produced = await connected.actors("counter"), await producer.actors("counter")
+            for says, send, given, amount in [
+                ("indexes differ", counter.tell_many, keys, amounts),
+                ("indexes differ", counter.ask_many, keys, amounts),
+                ("indexes differ", produced.at(amounts).tell_many, keys, 1),
+                ("no order", counter.tell_many, set(keys), [1, 2]),
+                ("no order", counter.ask_many, set(keys), 1),
+                ("no order", produced.tell_many, set(keys), 1),
+            ]:
+                with pytest.raises(ringhold.MessageError, match=says):
+                    await send(given, "Add", amount=amount)
+
+    asyncio.run(main())
 
 
 @pytest.mark.parametrize("source", ["reader", "relation", "lazy frame", "parquet"])
