@@ -28,8 +28,8 @@ _TAKEN = t.KEYWORDS | t.UNUSABLE | {"state", "ctx", "id", "handle", "message", "
 
 
 def quoted(text: str) -> str:
-    """Returns a Rust literal. It escapes brackets, so that they never count as code."""
-    return '"' + re.sub(r'[^ -~]|["\\()\[\]]', lambda found: f"\\u{{{ord(found[0]):x}}}", text) + '"'
+    """Returns a Rust literal."""
+    return '"' + re.sub(r'[^ -~]|["\\]', lambda found: f"\\u{{{ord(found[0]):x}}}", text) + '"'
 
 
 def _message(cause: str) -> str:
