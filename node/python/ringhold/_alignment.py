@@ -20,8 +20,8 @@ _SET_ITERATOR = type(iter(set[int]()))
 _inherited_indexes: dict[int, Any] = {}
 
 
-class _List(list[Any]):
-    """A list that supports weak references."""
+class Rows(list[Any]):
+    """A list that is known to be a column, and not one value. Unlike a `list`, it supports weak references."""
 
 
 def is_unordered(value: object) -> bool:
@@ -59,7 +59,7 @@ def inherit_index(source: object, converted: T) -> T:
     index = _index_of(source)
     if index is None or converted is source or not isinstance(converted, list | sys.modules["numpy"].ndarray):
         return converted
-    column: Any = _List(converted) if isinstance(converted, list) else converted
+    column: Any = Rows(converted) if isinstance(converted, list) else converted
     _inherited_indexes[id(column)] = index
     weakref.finalize(column, _inherited_indexes.pop, id(column))
     return column  # type: ignore[no-any-return]

@@ -171,7 +171,7 @@ def column_of(value: Any) -> Column | None:
     # A library that the program has not imported cannot have made the value.
     numpy, pandas = sys.modules.get("numpy"), sys.modules.get("pandas")
     if isinstance(value, list | range):
-        return Column(value, lambda: list(value), may_be_value=True)
+        return Column(value, lambda: list(value), may_be_value=not isinstance(value, _alignment.Rows))
     if isinstance(value, array.array | memoryview):
         return Column(value, value.tolist, may_be_value=True)
     if numpy and isinstance(value, numpy.ndarray):

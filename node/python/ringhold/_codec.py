@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import Any
 
 from . import _alignment, _batch, _native
-from ._conform import conformed, filled, is_instance, lost_member, member_of
+from ._conform import conformed, filled, is_instance, is_sequence, lost_member, member_of
 from ._declare import Asker, Timer
 from ._schema import defaults, hints
 from ._schema import types as t
@@ -238,15 +238,41 @@ def _column(of: t.Type, value: Any) -> Any:
     is_tuple = isinstance(value, tuple) and not any(issubclass(member.python, tuple | list) for member in of.members)
     has_objects = getattr(getattr(value, "dtype", None), "kind", None) == "O"
     is_column = isinstance(value, list) or is_array or is_tuple or has_objects
-    if is_column and of.is_container:
-        is_column = len(value) > 0 and _depth(next(iter(value))) >= sum(part.is_container for part in of.walk())
+    if not is_column and (column := _batch.column_of(value)) and not column.may_be_value:
+        # The native module reads it, as it does the columns of a frame.
+        return value
+    held = of.inner if isinstance(of, t.Option) else of
+    if is_column and isinstance(held, t.Container):
+        is_column = _has_rows(of, held, value)
+        # Once written, the rows of a column may resemble the items of one value.
+        return _alignment.Rows(_written(of, each) for each in value) if is_column else _written(of, value)
     return [_written(of, each) for each in value] if is_column else _written(of, value)
 
 
-def _depth(value: Any) -> int:
-    if isinstance(value, dict | set | frozenset):
-        return 1
-    return 1 + _depth(next(iter(value), None)) if isinstance(value, list | collections.deque) else 0
+def _has_rows(of: t.Type, held: t.Container, values: Any) -> bool:
+    """Returns whether a sequence is a column of collections. A sequence that fits the field is one value instead."""
+    has_length = len(values) == held.size if isinstance(held, t.List) else len(values) <= held.size
+    if has_length and _has_shape(held, values):
+        return False
+    return len(values) == 0 or any(_has_shape(of, each) for each in values)
+
+
+def _has_shape(of: t.Type, value: Any) -> bool:
+    """Returns whether a value is nested as the type is. Its scalars and lengths are checked later."""
+    match of:
+        case t.Option() | t.Union():
+            return value is None or any(_has_shape(member, value) for member in of.members if member != t.NONE)
+        case t.Dict():
+            return isinstance(value, dict)
+        case t.Set():
+            return isinstance(value, set | frozenset)
+        case t.Container(item):
+            return is_sequence(value) and all(_has_shape(item, each) for each in value)
+        case t.Tuple(items):
+            return is_sequence(value) and len(value) == len(items) and all(map(_has_shape, items, value))
+        case t.Record():
+            return is_instance(of, value) or not is_sequence(value)
+    return not (is_sequence(value) or isinstance(value, set | frozenset))
 
 
 def _written(of: t.Type, value: Any) -> Any:

@@ -299,6 +299,29 @@ class Shop(ringhold.Actor):
         assert [shops[key].tags for key in (1, 2, 3, 4)] == [{7, 8}, {7, 8}, {2, 3}, {1}]
 
 
+def test_a_column_of_nested_collections_is_told_from_one_value(load):
+    shelf = load("""
+class Shelf(ringhold.Actor):
+    def groups(self, value: list[set[int]]) -> list[set[int]]:
+        return value
+    def index(self, value: Annotated[dict[int, set[int]], 2]) -> Annotated[dict[int, set[int]], 2]:
+        return value
+    def prices(self, value: list[decimal.Decimal] | None) -> list[decimal.Decimal] | None:
+        return value
+""").Shelf
+    with ringhold.start(actors=shelf, timeout=120) as cluster:
+        shelves = cluster.actors(shelf)
+        for message, column in [
+            ("groups", [[], [{1}]]),
+            ("groups", [[], []]),
+            ("index", [{}, {1: {2}}]),
+            ("prices", [None, [Decimal(1)]]),
+        ]:
+            assert list(shelves.ask_many([1, 2], message, value=column)) == column
+            assert list(shelves.ask_many([1, 2], message, value=column[1])) == [column[1]] * 2
+        assert len(shelves.ask_many([], "index", value=[])) == 0
+
+
 def test_asyncio_refuses_rows_that_may_not_line_up(cluster):
     keys, amounts = pd.Series(fresh(2)), pd.Series([1, 2], index=[1, 0])
 
