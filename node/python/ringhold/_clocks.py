@@ -6,8 +6,10 @@ import contextlib
 import datetime as dt
 import time
 from collections.abc import Iterator, Sequence
-from types import FunctionType, SimpleNamespace
+from types import BuiltinMethodType, FunctionType, SimpleNamespace
 from typing import Any
+
+_NOW = dt.datetime.now
 
 
 @contextlib.contextmanager
@@ -17,14 +19,19 @@ def stopped_clocks(functions: Sequence[FunctionType], now: dt.datetime) -> Itera
         substitutes = _substitutes(now) if functions else {}
         for function in functions:
             for name in function.__code__.co_names + _nested_names(function):
-                if id(original := function.__globals__.get(name)) in substitutes:
+                if _identity(original := function.__globals__.get(name)) in substitutes:
                     replaced.callback(function.__globals__.__setitem__, name, original)
-                    function.__globals__[name] = substitutes[id(original)]
+                    function.__globals__[name] = substitutes[_identity(original)]
             for cell in function.__closure__ or ():
-                if id(original := cell.cell_contents) in substitutes:
+                if _identity(original := cell.cell_contents) in substitutes:
                     replaced.callback(setattr, cell, "cell_contents", original)
-                    cell.cell_contents = substitutes[id(original)]
+                    cell.cell_contents = substitutes[_identity(original)]
         yield
+
+
+def _identity(value: object) -> int:
+    """Each access to `datetime.now` makes another object, as for a `default_factory`."""
+    return id(_NOW if isinstance(value, BuiltinMethodType) and value == _NOW else value)
 
 
 def _nested_names(function: FunctionType) -> tuple[str, ...]:
@@ -46,7 +53,7 @@ def _substitutes(moment: dt.datetime) -> dict[int, Any]:
     class Stopped(dt.datetime, metaclass=Delegating):
         @classmethod
         def now(cls, tz: dt.tzinfo | None = None) -> Any:
-            return moment.astimezone(tz)
+            return moment.astimezone(tz or dt.UTC)
 
     clocks = {"time": moment.timestamp, "monotonic": moment.timestamp}
     return {
@@ -55,4 +62,5 @@ def _substitutes(moment: dt.datetime) -> dict[int, Any]:
         id(time.monotonic): moment.timestamp,
         id(dt): SimpleNamespace(**vars(dt) | {"datetime": Stopped}),
         id(dt.datetime): Stopped,
+        id(_NOW): Stopped.now,
     }

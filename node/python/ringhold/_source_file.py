@@ -1,6 +1,7 @@
 """Writes the translation of classes to a file, for `start`, for deploys and for the command `ringhold translate`."""
 
 import argparse
+import collections
 import importlib.util
 import inspect
 import json
@@ -15,7 +16,7 @@ from typing import Any
 from . import _binary
 from ._notes import default_capacities
 from ._schema.classes import is_actor_class, own_members, type_name
-from ._schema.source import find_member
+from ._schema.source import Location, TooLarge, find_member
 from ._translate import HEADER, SOURCE_BYTES_MAX, Translation, translate
 from .errors import Error, SourceError
 
@@ -29,12 +30,10 @@ _noted: set[str] = set()
 def write(translation: Translation, path: Path, binary: Path) -> int | None:
     """Writes and checks the file. Returns the `queues.slot_bytes` if it needs more than the default."""
     if (size := len(translation.text.encode())) > SOURCE_BYTES_MAX:
-        error = SourceError(
+        raise TooLarge(
             f"the classes become {size:,} bytes of Rust, but the limit is {SOURCE_BYTES_MAX:,}: deploy fewer, or "
             "declare the types and sizes of helpers that are called often, so that they are not copied into each caller"
-        )
-        error.code = "source_limit"
-        raise error
+        ).at(_longest_line(translation))
     path.write_text(translation.text, "utf-8")
     result = _check(path, binary)
     if failure := result.get("error"):
@@ -47,6 +46,15 @@ def write(translation: Translation, path: Path, binary: Path) -> int | None:
     slot_bytes = _slot_bytes(result["actors"], translation.defers)
     _note_defaults(translation, result["actors"])
     return slot_bytes
+
+
+def _longest_line(translation: Translation) -> Location | None:
+    """Returns the line of Python that becomes the most Rust."""
+    sizes = collections.Counter[Location]()
+    for origin, line in zip(translation.origins, translation.text.split("\n"), strict=False):
+        if isinstance(origin, Location):
+            sizes[origin] += len(line)
+    return max(sizes, key=sizes.__getitem__, default=None)
 
 
 def _note_defaults(translation: Translation, checked: list[Any]) -> None:
@@ -147,11 +155,15 @@ def _parser() -> argparse.ArgumentParser:
 
 def classes_of(file: Path) -> list[type]:
     """Imports the file, and returns its public classes that have messages, imported ones included."""
-    spec = importlib.util.spec_from_file_location(file.stem, file)
+    name = file.stem
+    # Annotations are evaluated in the module of their class, so it must not take the name of another.
+    while name in sys.modules or name in sys.stdlib_module_names:
+        name += "_"
+    spec = importlib.util.spec_from_file_location(name, file)
     if not (file.is_file() and spec and spec.loader):
         raise Error(f"cannot import {file}: name an existing file that ends in .py")
     module = importlib.util.module_from_spec(spec)
-    sys.modules.setdefault(spec.name, module)
+    sys.modules[name] = module
     sys.path.insert(0, str(file.absolute().parent))
     try:
         spec.loader.exec_module(module)

@@ -5,6 +5,7 @@ RINGHOLD_PROGRAM_SEED selects other random expressions and messages.
 
 import ast
 import dataclasses
+import decimal
 import math
 import os
 import random
@@ -179,8 +180,7 @@ def test_random_expressions_agree(part, load):
     with ringhold.start(actors=[formulas], config={"actors": {"fast": ["formulas"]}}, timeout=120) as cluster:
         for n, (_, text, is_inexact) in enumerate(cases):
             rows = [(integer(rng), integer(rng), real(rng), real(rng), rng.random() < 0.5) for _ in range(300)]
-            columns = {name: list(column) for name, column in zip("abxyp", zip(*rows, strict=True), strict=True)}
-            replies = cluster.actors(formulas).ask_many(1, f"e{n}", errors="keep", **columns)
+            replies = cluster.actors(formulas).ask_many(1, f"e{n}", errors="keep", **columns_of("abxyp", rows))
             limited = ast.unparse(Limits().visit(ast.parse(text, mode="eval")))
             within_limits = eval(f"lambda a, b, x, y, p: {limited}", dict(LIMITED))
             for at, row in enumerate(rows):
@@ -193,6 +193,98 @@ def test_random_expressions_agree(part, load):
                     assert agree(got, expected, is_inexact), f"{text} of {row} is {expected!r}, not {got!r}"
                 tally[isinstance(got, ringhold.Fault)] += 1
     assert tally[False] > tally[True] > 1000, tally
+
+
+RAISING = [f"a {op} b" for op in "// % ** << >>".split()] + [f"x {op} y" for op in "/ // % **".split()]
+RAISING += [f"math.{name}(x)" for name in "exp log sqrt sin asin floor ceil trunc".split()]
+RAISING += ["x ** 2", "a ** -2", "0 ** b", "int(x)", "round(x)", "math.pow(x, y)", "math.fmod(x, y)", "math.log(x, y)"]
+RAISING += ["date(a, b, 1)", "date(2020, 1, 1).replace(day=a)", "datetime(2020, 1, 1, a, tzinfo=UTC)"]
+RAISING += ["date(9999, 12, 25) + timedelta(a)", "datetime(1, 1, 3, tzinfo=UTC) - timedelta(x)"]
+RAISING += ["datetime.fromtimestamp(x * 1e11, UTC)", "'a'.ljust(3, 'b' * (a % 3))"]
+RAISING += ["list(zip(range(a % 5 - 2), range(b % 3), strict=True))", "next(zip(range(a % 3), 'ab', strict=True))"]
+RAISING += [f"Decimal(a) * 10**12 {op} (b * Decimal('1e-15'))" for op in ("//", "%")]
+RAISING += ["Decimal(a).quantize(Decimal('1e-27'))", "round(Decimal(a), b % 40)"]
+EXCEPTIONS = ZeroDivisionError, OverflowError, ValueError, TypeError, StopIteration, decimal.InvalidOperation
+STATED_FAULTS = "64 bits", "64-bit", "is complex", "negative exponent"
+
+
+def test_except_catches_the_class_that_cpython_raises(load):
+    parameters = "a: int, b: int, x: float, y: float"
+    clauses = "".join(f"        except {cls.__name__}: return {n}\n" for n, cls in enumerate(EXCEPTIONS, 1))
+    methods = [
+        f"    def e{n}(self, {parameters}) -> int:\n        try: {text}\n{clauses}        return 0\n"
+        for n, text in enumerate(RAISING)
+    ]
+    source = "from decimal import *\nclass Catching(ringhold.Actor):\n" + "".join(methods)
+    catching, rng = load(source).Catching, random.Random(SEED)
+    with ringhold.start(actors=[catching], timeout=120) as cluster:
+        for n, text in enumerate(RAISING):
+            # CPython would need too long for the powers and shifts of larger numbers.
+            rows = [(integer(rng), min(integer(rng), 99), x, y) for x in FLOATS for y in (*FLOATS, real(rng))]
+            replies = cluster.actors(catching).ask_many(1, f"e{n}", errors="keep", **columns_of("abxy", rows))
+            caught = 0
+            for at, row in enumerate(rows):
+                got = outcome(replies.__getitem__, at)
+                if not (isinstance(got, ringhold.Fault) and any(each in got.cause for each in STATED_FAULTS)):
+                    assert got == getattr(catching, f"e{n}")(None, *row), f"{text} of {row}"
+                    caught += got > 0
+            assert caught, text
+
+
+def test_round_agrees_for_any_digits(load):
+    source = "class It(ringhold.Actor):\n    def to(self, x: float, n: int) -> float: return round(x, n)\n"
+    rounding, rng = load(source).It, random.Random(SEED)
+    rows = [(x, n) for x in FLOATS for n in (-(2**63), -400, -5, -1, 0, 400)]
+    for _ in range(5000):
+        n = rng.randint(-22, -1)
+        tie = (rng.randint(-(10 ** rng.randint(0, 17)), 99) + 0.5) * 10.0**-n
+        rows.append((rng.choice([tie, math.nextafter(tie, 0), math.nextafter(tie, math.inf), real(rng) * 10**-n]), n))
+    rows += [(1.5, 30), (1e10, -30)]
+    with ringhold.start(actors=[rounding], timeout=120) as cluster:
+        replies = cluster.actors(rounding).ask_many(1, "to", **columns_of("xn", rows))
+        for at, row in enumerate(rows):
+            assert repr(replies[at]) == repr(round(*row)), row
+
+
+def test_a_format_may_have_nested_constants(load):
+    text = '"{:>{width}}|{:{}d}".format("Total", n, 3, width=8)'
+    report = load(f"class Report(ringhold.Actor):\n    def heading(self, n: int) -> str: return {text}\n").Report
+    with ringhold.start(actors=[report], timeout=120) as cluster:
+        assert cluster.actors(report)[1].heading(7) == report.heading(None, 7)
+
+
+NAIVE = """
+@dataclasses.dataclass
+class Visit:
+    at: datetime = dataclasses.field(default_factory=datetime.now)
+class Door(ringhold.Actor):
+    visits: list[Visit]
+    closes: datetime | None
+    def enter(self) -> None:
+        self.visits.append(Visit())
+        self.closes = datetime.now() + timedelta(hours=1)
+    def hours(self) -> int:
+        return (self.closes - self.visits[0].at) // timedelta(hours=1)
+    def is_open(self) -> bool:
+        return datetime.now() < self.closes
+"""
+
+
+def test_times_without_a_zone_agree(load):
+    door, test = load(NAIVE).Door, ringhold.testing.Cluster()
+    plain = type("Plain", (), {"visits": []})()
+    door.enter(plain)
+    with ringhold.start(actors=[door], timeout=120) as cluster:
+        for actor in (cluster.actors(door)[1], test.actors(door)[1]):
+            actor.enter()
+            assert (actor.hours(), actor.is_open()) == (door.hours(plain), door.is_open(plain))
+    assert test.actors(door)[1].visits[0].at == test.now
+    test.advance(timedelta(hours=1))
+    assert not test.actors(door)[1].is_open()
+
+
+def columns_of(names, rows):
+    return {name: list(column) for name, column in zip(names, zip(*rows, strict=True), strict=True)}
 
 
 def agree(got, expected, is_inexact):

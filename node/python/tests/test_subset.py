@@ -1,11 +1,13 @@
 """Python outside the subset is refused with its file, its line and a remedy. None of this needs a node."""
 
 import linecache
+import sys
 
 import pytest
 
 import ringhold
-from ringhold._translate import translate
+from ringhold._source_file import classes_of
+from ringhold._translate import expressions, translate
 
 ACTOR = """
 @ringhold.record
@@ -45,14 +47,14 @@ class Probe(ringhold.Actor):
 """
 
 
-def refusal(load, source):
+def refusal(load, source, code="invalid_source"):
     """Returns the error, which must be in the line that ends with `#`."""
     module = load(source)
     with pytest.raises(ringhold.SourceError) as raised:
         ringhold.start(actors=[module.Probe])
     [line] = [number for number, text in enumerate(source.splitlines(), 2) if text.endswith("#")]
     error = raised.value
-    assert (error.file, error.line, error.code) == (module.__file__, line, "invalid_source"), error
+    assert (error.file, error.line, error.code) == (module.__file__, line, code), error
     assert str(error).startswith(f"{module.__file__}:{line}: ")
     return str(error).splitlines()[0]
 
@@ -129,11 +131,59 @@ def refusal(load, source):
         ("re.match('(', 'a') #", "pattern is invalid"),
         ("re.match('a', 'a')[1] #", "no such group"),
         ("data = 'a'.encode() #", "no `bytes`"),
-        ("when = datetime.now() #", "timezone.utc"),
+        ("self.n = datetime.now().hour #", "timezone.utc"),
+        ("self.name = f'{datetime.now():%H}' #", "timezone.utc"),
+        ("day = datetime.now().date() #", "timezone.utc"),
+        ("age = datetime.now() - self.now #", "timezone.utc"),
+        ("start = datetime.now(UTC)\nage = datetime.now() - start #", "uses a time with a zone"),
+        ("age = datetime.now() - datetime(2020, 1, 1, tzinfo=UTC) #", "timezone.utc"),
+        ("age = datetime.now() - datetime(n, 1, 1, tzinfo=UTC) #", "timezone.utc"),
+        ("age = datetime.now() - datetime.fromtimestamp(n, UTC) #", "timezone.utc"),
+        # The result of a message never reaches its sender.
+        ("if not self.tell(Other, 1).size(): pass #", "gives no reply"),
+        ("size = self.tell(Other, 1).size() #", "gives no reply"),
+        ("assert self.after(1).go(n, given) is None #", "gives no reply"),
+        ("self.tell(Other, 1).size() or self._reset() #", "gives no reply"),
+        ("def size():\n    return self.tell(Other, 1).size() #\nassert size()", "gives no reply"),
+        # The class lacks `key: str`.
+        ("self.name = self.key #", "`key: str`"),
+        ("self.name = 'a' + self.key #", "`key: str`"),
+        ("self.n = len(self.key) #", "`key: str`"),
+        ("name = self.key\nself.name = name.upper() #", "`key: str`"),
+        ("self.name = self.key[:2] #", "`key: str`"),
+        ("assert self.key == 'a' #", "`key: str`"),
+        ("assert self.key < 'a' #", "`key: str`"),
+        ("assert 'a' in self.key #", "`key: str`"),
+        ("self.n = NAMES[self.key] #", "`key: str`"),
+        ("self.point = self.key #", "give both the same type"),
+        # CPython raises for these.
+        ("'%d%' % n #", "write `%%`"),
+        ("'{0} of {}'.format(n, 9) #", "number all of them"),
+        ("'Dear {'.format(n) #", "for a brace"),
+        ("'{!x}'.format(n) #", "is invalid"),
+        ("'{:{:{}}}'.format(n, 1, 1) #", "is invalid"),
+        ("'{:{}}'.format(n, n) #", "must be constant"),
+        ("len(reversed(given)) #", "len(list("),
+        ("len(zip(given, given)) #", "len(list("),
+        ("next(range(n)) #", "next(iter("),
+        ("next(self.counts.keys()) #", "next(iter("),
+        ("list(reversed(iter(given))) #", "reversed(list("),
+        ("n in range() #", "cannot call `range`"),
+        ("max(n, n, default=0) #", "remove it"),
+        ("isinstance(n, None) #", "name them"),
+        ("math.isclose(n, 1, 0.1) #", "cannot call"),
+        ("math.fsum([self.name]) #", "expected a number"),
+        ("self.name.count(0) #", "expected text"),
+        ("self.name.split(',', None) #", "expected a number"),
+        ("'a'.strip(1) #", "cannot call `strip`"),
+        ("(n, n)['a':] #", "expected a number"),
+        ("dataclasses.asdict(given) #", "pass a dataclass"),
+        ("Job(1) in self.counts #", "unhashable"),
+        ("n in {Job(1)} #", "unhashable"),
         ("self.tell(Probe, 1) #", "add the message"),
         ("self.tell(Probe, 1)._reset() #", "public methods are `go`"),
         ("self.tell(Probe, 1).go(1) #", "only `(n, given)`"),
-        ("self.tell(Probe, 'a').go(1, given) #", "declare `key: Annotated[str, 32]`"),
+        ("self.tell(Probe, 'a').go(1, given) #", "declare `key: str`"),
         ("self.after(1.5).go(1, given) #", "timedelta(seconds=1.5)"),
         ("self.emit(n) #", "a class with `@ringhold.record`"),
         ("self.emit(None) #", "a class with `@ringhold.record`"),
@@ -273,6 +323,82 @@ class Probe(ringhold.Actor):
     many = "class Many(ringhold.Actor):\n    def go(self):\n" + "        print(1)\n" * 60
     with pytest.raises(ringhold.SourceError, match="60 problems, of which 50 are shown$"):
         translate([load(many).Many])
+
+
+def method(body, before="", head="(self, n: int) -> None"):
+    mark = "" if "#" in body else " #"
+    return f"{before}\nclass Probe(ringhold.Actor):\n    def go{head}:{mark}\n        {body}"
+
+
+def doubled(first, step, count=40):
+    return "\n".join([first, *(step.format(new=number + 1, old=number) for number in range(count))])
+
+
+RECORDS = doubled("class T0(NamedTuple): a: int", "class T{new}(NamedTuple): a: T{old}; b: T{old}", 12)
+TOO_LARGE = {
+    "repeated text": (method("len('ab' * 10**10) #"), "a shorter one"),
+    "padded text": (method("f'{1:9999999999}' #"), "a shorter one"),
+    "joined text": (method("('a' * 10**6).join('b' * 10**6) #"), "bytes of Rust"),
+    "calls": (method("f40(n)", doubled("def f0(a): return a", "def f{new}(a): return f{old}(a) + f{old}(a)")), "steps"),
+    "constant": (method("len(MANY)", "MANY = list(range(10**6))"), "steps"),
+    "records": (method("pass", RECORDS, "(self, it: tuple[T12, T12])"), "in a list"),
+    "aliases": (method("it: A40 #", doubled("A0 = int", "A{new} = tuple[A{old}, A{old}]")), "in a list"),
+    "lists": (method("it: Annotated[list[Row], 10**6] #", "Row = Annotated[list[int], 10**6]"), "smaller sizes"),
+    "sum": (method(" + ".join(["n"] * 400) + " #"), "split it"),
+    "cycle": (method("len(ENDLESS) #", "ENDLESS = {}; ENDLESS[0] = ENDLESS"), "split it"),
+}
+
+
+@pytest.mark.parametrize("name", TOO_LARGE)
+def test_a_limit_ends_the_translation(name, load):
+    source, remedy = TOO_LARGE[name]
+    assert remedy in refusal(load, source, "source_limit")
+
+
+@pytest.mark.parametrize(("raised", "code"), [(KeyError, "invalid_source"), (MemoryError, "source_limit")])
+def test_an_exception_in_the_translator_is_a_refusal(raised, code, load, monkeypatch):
+    def fail(*_):
+        raise raised
+
+    monkeypatch.setattr(expressions, "binary", fail)
+    assert "cannot translate this" in refusal(load, method("n + 1 #"), code)
+
+
+@pytest.mark.parametrize("name", ["calendar", "mailbox", "ringhold"])
+def test_a_file_may_have_the_name_of_a_module(name, tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    before = "from __future__ import annotations\nfrom datetime import date\nimport ringhold\ndef same(x): return x"
+    (file := tmp_path / f"{name}.py").write_text(method("same(day)", before, "(self, day: date)") + "\n    day: date")
+    translate(classes_of(file))
+
+
+@pytest.mark.parametrize(
+    ("head", "body"),
+    [
+        ("(self)", "return self.after(1).go()"),
+        ("(self) -> None", "return self.after(1).size()"),
+        ("(self, n: int)", "n and self.after(1).size()"),
+        ("(self, n: int)", "self.after(1).size() if n else None"),
+    ],
+)
+def test_a_message_may_be_sent_wherever_no_result_is_lost(head, body, load):
+    translate([load(method(f"{body}\n    def size(self) -> int: return 1", head=head)).Probe])
+
+
+@pytest.mark.parametrize(
+    ("head", "rest"),
+    [
+        ("(self) -> datetime", "return now"),
+        ("(self) -> dict", "return {'at': now}"),
+        ("(self, at: datetime)", "assert at < now"),
+        ("(self)", "self.emit(Seen(now))"),
+        ("(self)", "self.tell(Other, 1).see(now)"),
+        ("(self)", "assert self.at < now\n    at: datetime = datetime(2020, 1, 1, tzinfo=UTC)"),
+    ],
+)
+def test_a_time_without_a_zone_stays_in_its_actor(head, rest, load):
+    before = "class Seen(NamedTuple): at: datetime\nclass Other(ringhold.Actor):\n    def see(self, at: datetime): pass"
+    assert "timezone.utc" in refusal(load, method(f"now = datetime.now() #\n        {rest}", before, head))
 
 
 def test_a_decorator_is_not_ignored(load):

@@ -5,7 +5,9 @@ from __future__ import annotations
 import builtins
 import contextlib
 import dataclasses
+import functools
 import inspect
+import operator
 import re
 from collections import ChainMap
 from collections.abc import Mapping
@@ -19,7 +21,7 @@ from . import types as t
 from .source import Problems, Unsupported, blamed, blamed_on, location_of
 from .trees import reloaded_annotations
 
-TEXT_KEYS = "For text, declare `key: Annotated[str, 32]` in the class"
+TEXT_KEYS = "For text, declare `key: str` in the class"
 
 _KEY_BYTES_MAX = 255
 # The attributes of handles, and the columns that every table has.
@@ -89,7 +91,7 @@ class ActorClass:
         return {name: self.defaults[name] if name in self.defaults else defaults.initial(of) for name, of in self.state}
 
 
-def visible_names(function: FunctionType) -> Mapping[str, Any]:
+def visible_names(function: FunctionType) -> ChainMap[str, Any]:
     """Returns the names that a function sees, apart from its own variables."""
     enclosed = {}
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
@@ -103,7 +105,8 @@ def read_parameters(function: FunctionType, owner: type | None) -> tuple[inspect
     if hasattr(function, "__wrapped__") or function.__name__ != function.__code__.co_name:
         with blamed(location_of(inspect.unwrap(function))):
             raise Unsupported(_DECORATED)
-    names = {**visible_names(function), **({owner.__name__: owner} if owner else {})}
+    scopes = visible_names(function).new_child({owner.__name__: owner} if owner else {}).maps
+    names: dict[str, Any] = functools.reduce(operator.or_, reversed(scopes), {})
     with blamed(location_of(function)):
         whole = inspect.signature(function)
         parameters = list(whole.parameters.values())
@@ -184,7 +187,7 @@ def describe(cls: type, problems: Problems | None = None) -> ActorClass:
     annotations = hints.annotations_of(cls, tuple(set(cls.__mro__) - set(own_classes(cls))))
     key: t.Type = t.U64
     with found.noting(), blamed_on(cls, "key"):
-        key = _key(annotations.pop("key", lambda: t.U64)(), members)
+        key = _key(annotations.pop("key", lambda: t.DEFAULT_KEY)(), members)
     state: dict[str, t.Type] = {}
     given: dict[str, Any] = {}
     for field, annotation in annotations.items():
@@ -223,7 +226,7 @@ def _check_member(cls: type, name: str, member: object) -> None:
 
 
 def _key(hint: Any, members: dict[str, Any]) -> t.Type:
-    key = t.U64 if hint in (int, t.U64) else hints.read(hint)
+    key = hint if hint is t.DEFAULT_KEY else t.U64 if hint is int else hints.read(hint)
     if "key" in members or not (key in (t.U64, t.UUID) or (isinstance(key, t.Text) and key.size <= _KEY_BYTES_MAX)):
         raise Unsupported(f"invalid `key`: declare it as `int`, `UUID`, or `Annotated[str, N]` up to {_KEY_BYTES_MAX}")
     return t.Text(key.size) if isinstance(key, t.Text) else key

@@ -9,6 +9,7 @@ import enum
 import functools
 import inspect
 import itertools
+import os
 import sys
 import types
 import typing
@@ -18,7 +19,7 @@ from typing import Annotated, Any
 from .._declare import Asker, AtMost, Width
 from . import capacities
 from . import types as t
-from .source import Unsupported, blamed_on
+from .source import TooLarge, Unsupported, blamed_on
 
 # The limit of the Rust subset.
 ITEMS_MAX = 1 << 20
@@ -43,9 +44,21 @@ def evaluate(annotation: object, names: Mapping[str, Any]) -> Any:
     """Resolves an annotation that is, or contains, a string."""
     holder = types.SimpleNamespace(__annotations__={"it": annotation})
     try:
+        _check_aliases(eval(annotation, dict(names)) if isinstance(annotation, str) else annotation)
         return typing.get_type_hints(holder, dict(names), include_extras=True)["it"]
+    except TooLarge:
+        raise
     except Exception as error:
         raise Unsupported(f"cannot evaluate the annotation: {error}. Define it at the top level") from None
+
+
+def _check_aliases(hint: object) -> None:
+    """`typing` expands each use of an alias, which can take exponential time."""
+    parts = [hint]
+    for part in parts:
+        parts += typing.get_args(part)
+        if len(parts) > t.PARTS_MAX:
+            raise TooLarge(t.TOO_MANY_PARTS)
 
 
 def qualifier(annotation: object, names: Mapping[str, Any]) -> object:
@@ -73,6 +86,11 @@ def annotations_of(cls: type, ignored: tuple[type, ...] = ()) -> dict[str, Calla
 
 def read(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
     """Returns the type of an annotation. `within` lists the records and collections that are being read."""
+    t.check_size(of := _read(hint, within))
+    return of
+
+
+def _read(hint: Any, within: tuple[type, ...]) -> t.Type:
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
     if origin is Annotated:
         return _annotated(arguments[0], arguments[1:], within)
@@ -296,6 +314,14 @@ def inherited(cls: type, name: str) -> Any:
 def is_written(member: object) -> bool:
     """Returns whether a member is a function of the user's. `dataclasses` compiles its methods from strings."""
     return inspect.isfunction(member) and member.__code__.co_filename != "<string>"
+
+
+def is_own_function(function: object) -> typing.TypeGuard[types.FunctionType]:
+    """Returns whether a function is outside the standard library. A user's module may have a name from there."""
+    if not inspect.isfunction(function):
+        return False
+    is_named_so = str(function.__module__).partition(".")[0] in sys.stdlib_module_names
+    return not (is_named_so and function.__code__.co_filename.startswith(("<", os.path.dirname(inspect.__file__))))
 
 
 def _refuse_overrides(cls: type, names: typing.Iterable[str]) -> None:

@@ -14,10 +14,24 @@ from types import FunctionType
 from ..errors import SourceError
 
 _PROBLEMS_MAX = 50
+_LIMIT_CODE = "source_limit"
 
 
 class Unsupported(Exception):
     """An error in the user's code. The innermost `blamed` gives it a file and a line."""
+
+    code = SourceError.code
+
+    def at(self, location: Location | None) -> SourceError:
+        error = location.error(str(self)) if location else SourceError(str(self))
+        error.code = self.code
+        return error
+
+
+class TooLarge(Unsupported):
+    """A limit is exceeded. Unlike other errors, this ends the translation."""
+
+    code = _LIMIT_CODE
 
 
 class Consequence(Exception):
@@ -36,11 +50,13 @@ class Problems:
         try:
             yield
         except (SourceError, Unsupported) as error:
-            self.add(error if isinstance(error, SourceError) else SourceError(str(error)))
+            self.add(error if isinstance(error, SourceError) else error.at(None))
         except Consequence:
             pass
 
     def add(self, error: SourceError) -> None:
+        if error.code == _LIMIT_CODE:
+            raise error from None
         for each in error.problems:
             self.errors.setdefault(str(each), each.with_traceback(None))
 
@@ -76,10 +92,23 @@ def blamed(location: Location | None) -> Iterator[None]:
     """Locates the errors of a block. Without a location, an enclosing block does so."""
     try:
         yield
-    except Unsupported as error:
+    except (SourceError, Consequence):
+        raise
+    except Exception as error:
         if location is None:
             raise
-        raise location.error(str(error)) from None
+        raise _refusal(error).at(location) from None
+
+
+def _refusal(error: Exception) -> Unsupported:
+    """Describes any exception in the translator as an error in the code that caused it."""
+    if isinstance(error, Unsupported):
+        return error
+    if isinstance(error, RecursionError):
+        return TooLarge("an expression, a value or a chain of calls is nested too deeply: split it")
+    if isinstance(error, MemoryError):
+        return TooLarge("cannot translate this: it needs too much memory. Use smaller values")
+    return Unsupported(f"cannot translate this: unexpected {type(error).__name__}: {error}. Write it in another way")
 
 
 def location_of(function: FunctionType) -> Location:
@@ -92,7 +121,7 @@ def find_member(cls: type, name: str | None = None) -> Location | None:
     methods = [location_of(each) for each in vars(owner).values() if inspect.isfunction(each)]
     module_file = getattr(sys.modules.get(owner.__module__), "__file__", None)
     for near in [*methods, *([Location(module_file, 0)] if module_file else [])]:
-        with contextlib.suppress(SyntaxError):
+        with contextlib.suppress(SyntaxError, ValueError, RecursionError, MemoryError):
             for node in ast.walk(ast.parse("".join(linecache.getlines(near.file)))):
                 if isinstance(node, ast.ClassDef) and node.name == owner.__name__:
                     if near.line == 0 or node.lineno <= near.line <= (node.end_lineno or 0):
@@ -107,10 +136,13 @@ def blamed_on(cls: type, name: str | None = None) -> Iterator[None]:
     """Like `blamed` for a member of a class. It searches the source only after an error."""
     try:
         yield
-    except Unsupported as error:
+    except (SourceError, Consequence):
+        raise
+    except Exception as error:
+        refusal = _refusal(error)
         if location := find_member(cls, name):
-            raise location.error(str(error)) from None
-        raise Unsupported(f"in `{cls.__name__}{f'.{name}' if name else ''}`: {error}") from None
+            raise refusal.at(location) from None
+        raise type(refusal)(f"in `{cls.__name__}{f'.{name}' if name else ''}`: {refusal}") from None
 
 
 def _defines(statement: ast.stmt, name: str | None) -> bool:

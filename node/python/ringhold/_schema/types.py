@@ -6,6 +6,7 @@ import collections
 import datetime as dt
 import decimal
 import enum
+import itertools
 import re
 import uuid
 import zlib
@@ -14,9 +15,13 @@ from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
 from .. import _declare
-from .source import Unsupported
+from .source import TooLarge, Unsupported
 
 TUPLE_ITEMS_MAX = 8
+# No type beyond these is within the limits of the Rust subset.
+PARTS_MAX = 1 << 14
+_VALUES_MAX = 1 << 24
+TOO_MANY_PARTS = f"this type has more than {PARTS_MAX:,} fields, with those of its parts: keep repeated parts in a list"
 EXACT_MAX = 2**53
 """A float holds every integer up to this."""
 DECIMAL_DIGITS = 28
@@ -100,6 +105,8 @@ class Type:
 @dataclass(frozen=True)
 class Int(Type):
     name: str
+    is_key: bool = field(default=False, compare=False)
+    """Marks the key of a class that declares none."""
     python = int
 
     @property
@@ -150,6 +157,7 @@ class Simple(Type):
 
 EPOCH = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
 INT, U64 = Int("i64"), Int("u64")
+DEFAULT_KEY = Int("u64", is_key=True)
 FLOAT = Simple(float, "f64", "Float")
 BOOL = Simple(bool, "bool", "Bool")
 NONE = Simple(type(None), "()", "Nothing")
@@ -536,6 +544,21 @@ class Dict(Container):
     def __str__(self) -> str:
         parts = self.key if self.cls is collections.Counter else f"{self.key}, {self.item}"
         return self._sized(f"{self.cls.__name__}[{parts}]", self.size)
+
+
+def check_size(of: Type) -> int:
+    """Returns the number of a type's parts. Refuses a type that is too large to examine, or to make its zero."""
+    if (count := len(list(itertools.islice(of.walk(), PARTS_MAX + 1)))) > PARTS_MAX:
+        raise TooLarge(TOO_MANY_PARTS)
+    if _values(of) > _VALUES_MAX:
+        raise TooLarge(f"this type holds more than {_VALUES_MAX:,} values: give its lists smaller sizes")
+    return count
+
+
+def _values(of: Type) -> int:
+    if isinstance(of, List):
+        return of.size * _values(of.item)
+    return sum(map(_values, of.parts)) if isinstance(of, Record | Tuple) else 1
 
 
 def check_keys(of: Dict | Set) -> None:

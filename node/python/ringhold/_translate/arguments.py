@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import ast
+import datetime as dt
 import inspect
-import sys
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -52,9 +52,11 @@ def _default(s: Scope, default: Any) -> Value:
         return constant(s, default)
     if default.factory in (time.time, time.monotonic):
         return s.seconds(default.caller)
+    if default.factory == dt.datetime.now:
+        return s.now(has_zone=False, reader=default.caller)
     if hints.is_constant(default.factory):
         return replace(constant(s, default.factory()), sources=())
-    if not inspect.isfunction(default.factory) or default.factory.__module__ in sys.stdlib_module_names:
+    if not hints.is_own_function(default.factory):
         raise Unsupported("this `default_factory` is not supported: pass a value for its field")
     return s.inline(default.factory, {})
 

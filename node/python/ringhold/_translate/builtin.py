@@ -19,6 +19,7 @@ import operator
 import random
 import re
 import statistics
+import sys
 import time
 import types
 import uuid
@@ -49,6 +50,7 @@ from . import (
 from .arguments import bind, evaluated
 from .code import NOTHING, UNKNOWN, Value, postfix
 from .loops import Order
+from .places import inner
 from .scope import Scope
 from .values import (
     MIXED,
@@ -97,6 +99,7 @@ _INTRINSICS: dict[object, Callable[..., Value]] = {
     library.present: present,
     library.from_micros: times.from_micros,
     library.multiply_add: numbers.multiply_add,
+    library.real: lambda s, number: by_case(s, number, partial(maths.to_float, s)),
     library.size: texts.size,
     library.space_at: texts.space_at,
 }
@@ -131,7 +134,12 @@ def call(s: Scope, function: Hashable, node: ast.Call, want: t.Type | None) -> V
         return implementation(s, *s.operands(nodes))
     if getattr(function, "__module__", None) == library.__name__ or function in _IN_LIBRARY:
         written = _IN_LIBRARY.get(function, function)
-        return s.inline(written, evaluated(s, inspect.signature(written), {}, node))
+        given = evaluated(s, inspect.signature(written), {}, node)
+        if function in _IN_LIBRARY and "heap" in given and inner(given["heap"].type).python is not list:
+            raise Unsupported(f"a heap cannot be `{given['heap'].type}`: use a list")
+        if function in _IN_LIBRARY and "items" in given and issubclass(inner(given["items"].type).python, dict):
+            raise Unsupported("cannot bisect a dict: use a sorted list")
+        return s.inline(written, given)
     if function in _OF_NUMBERS:
         items = consumers.iterable(s, _one(node), order=Order.UNKNOWN)
         if t.DECIMAL in items.type.walk() and function not in (math.fsum, statistics.fmean, statistics.median):
@@ -211,6 +219,8 @@ def _extreme(op: str, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
                 best = s.let(f"if {is_better} {{ {other.code} }} else {{ {best.code} }}", of)
             return replace(best, is_float=all(each.is_float for each in values))
     elif len(node.args) > 1:
+        if any(each.arg == "default" for each in node.keywords):
+            raise Unsupported("several arguments take no `default`: remove it")
         node = ast.Call(node.func, [ast.copy_location(ast.Tuple(node.args, ast.Load()), node)], node.keywords)
     nodes = bind(lambda items, /, *, key=None, default=None: None, node)
     work = partial(consumers.extreme, s, op, nodes["items"], _key(s, nodes))
@@ -219,8 +229,7 @@ def _extreme(op: str, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
 
 def _next(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     nodes = bind(lambda items, default=None, /: None, node)
-    is_iterator = isinstance(items := nodes["items"], ast.Call | ast.Name) and loops.is_lazy(s, items)
-    if not (is_iterator or isinstance(items, ast.GeneratorExp)):
+    if not loops.is_iterator(s, items := nodes["items"]):
         raise Unsupported("`next` needs a generator: write it in the call, or write `next(iter(…))`")
     return _with_default(s, nodes.get("default"), partial(consumers.first, s, items), StopIteration)
 
@@ -243,14 +252,14 @@ def _isinstance(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     return by_case(s, s.expr(nodes["value"]), test, t.BOOL)
 
 
-def _classes(s: Scope, node: ast.expr) -> list[Any]:
+def _classes(s: Scope, node: ast.expr, *, is_member: bool = False) -> list[Any]:
     match node:
-        case ast.Constant(value=None):
+        case ast.Constant(value=None) if is_member:
             return [type(None)]
         case ast.Tuple(elts=parts):
             return [cls for part in parts for cls in _classes(s, part)]
         case ast.BinOp(left=left, op=ast.BitOr(), right=right):
-            return [*_classes(s, left), *_classes(s, right)]
+            return [*_classes(s, left, is_member=True), *_classes(s, right, is_member=True)]
     if not isinstance(found := s.static(node), type | types.UnionType) or getattr(found, "_is_protocol", False):
         raise Unsupported("`isinstance` needs the classes of records, enums or numbers: name them")
     return [found]
@@ -281,7 +290,9 @@ def hex_digest(s: Scope, node: ast.expr) -> Value | None:
 def _length(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if text := _encoded(s, _one(node)):
         return texts.size(s, text)
-    if loops.is_lazy(s, measured := _one(node)) and not isinstance(measured, ast.GeneratorExp):
+    if loops.is_iterator(s, measured := _one(node)):
+        raise Unsupported("an iterator has no length: write `len(list(…))`")
+    if loops.is_lazy(s, measured):
         count = loops.source(s, measured).count
         return count if count.constant is not UNKNOWN else postfix("{}.max(0)", t.INT, count)
 
@@ -356,7 +367,10 @@ def _deque(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
 
 
 def sort(s: Scope, container: Value, nodes: dict[str, ast.expr]) -> Value:
-    reverse = s.hold(truth(s, s.expr(nodes["reverse"]))) if "reverse" in nodes else constant(s, False)
+    reverse = s.expr(nodes["reverse"]) if "reverse" in nodes else constant(s, False)
+    # Before 3.12, CPython raises for anything but an integer.
+    is_plain = reverse.type == t.BOOL or sys.version_info >= (3, 12)
+    reverse = s.hold(truth(s, reverse if is_plain else integer(s, reverse)))
     return consumers.sort(s, container, _key(s, nodes), reverse)
 
 
@@ -376,13 +390,22 @@ def _ranked(s: Scope, nodes: dict[str, ast.expr]) -> Value:
 
 def _top(is_reversed: bool, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     nodes = bind(lambda n, items, /, key=None: None, node)
-    count = s.hold(numbers.binary(s, "+", s.expr(nodes["n"]), constant(s, 0)), variables=True)
+    count = s.hold(integer(s, s.expr(nodes["n"])), variables=True)
     ranked = _ranked(s, nodes | {"reverse": ast.copy_location(ast.Constant(is_reversed), node)})
     return sequences.sliced(s, ranked, NOTHING, postfix("{}.max(0)", t.INT, count), NOTHING, want)
 
 
 def _replace(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
-    return replaced(s, present(s, s.expr(node.args[0])) if len(node.args) == 1 else NOTHING, node)
+    record = present(s, s.expr(node.args[0])) if len(node.args) == 1 else NOTHING
+    if not dataclasses.is_dataclass(record.type.python):
+        raise Unsupported("cannot replace this: pass a dataclass, or call `_replace` of a `NamedTuple`")
+    return replaced(s, record, node)
+
+
+def _dataclass_as_dict(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
+    if not dataclasses.is_dataclass((record := present(s, s.expr(_one(node)))).type.python):
+        raise Unsupported(f"`asdict` cannot convert `{record.type}`: pass a dataclass")
+    return _as_dict(s, record)
 
 
 def _as_dict(s: Scope, record: Value) -> Value:
@@ -463,6 +486,7 @@ def _datetime(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     fields = [integer(s, given.get(name) or constant(s, 0)) for name in times.FIELDS]
     if all(each.constant is not UNKNOWN for each in fields):
         return _constant_time(dt.datetime, s, node, want)
+    s.use_zone(t.TIME)
     return s.library("make_time", *fields)
 
 
@@ -494,7 +518,8 @@ def _from_timestamp(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     nodes = bind(lambda timestamp, tz=None: None, node)
     if "tz" not in nodes or s.static(nodes["tz"]) is not dt.UTC:
         raise Unsupported("local time differs between nodes, so write `datetime.fromtimestamp(seconds, timezone.utc)`")
-    return times.binary(s, "+", constant(s, t.EPOCH), times.construct(s, {"seconds": s.expr(nodes["timestamp"])}))
+    s.use_zone(t.TIME)
+    return times.timestamp(s, times.micros(times.construct(s, {"seconds": s.expr(nodes["timestamp"])})), ValueError)
 
 
 def _seconds(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
@@ -503,10 +528,9 @@ def _seconds(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
 
 
 def _now(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
-    if not (nodes := bind(lambda tz=None: None, node)) or s.static(nodes["tz"]) is not dt.UTC:
+    if (nodes := bind(lambda tz=None: None, node)) and s.static(nodes["tz"]) is not dt.UTC:
         raise Unsupported(_LOCAL_TIME)
-    s.read_clock()
-    return postfix("ctx.time()", t.TIME)
+    return s.now(has_zone=bool(nodes))
 
 
 def _limit(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
@@ -531,7 +555,7 @@ _SPECIAL: dict[object, Call] = {
     collections.deque: _deque,
     copy.copy: _copy,
     copy.deepcopy: lambda s, node, want: _detached(s, s.expr(_one(node))),
-    dataclasses.asdict: lambda s, node, want: _as_dict(s, present(s, s.expr(_one(node)))),
+    dataclasses.asdict: _dataclass_as_dict,
     dataclasses.replace: _replace,
     decimal.Decimal: _decimal,
     dict.fromkeys: _fromkeys,

@@ -8,7 +8,6 @@ import enum
 import inspect
 import logging
 import re
-import sys
 import types
 import typing
 from collections.abc import Hashable
@@ -203,7 +202,9 @@ def _on_value(s: Scope, receiver: Value, name: str, node: ast.Call, want: t.Type
         nodes = bind(lambda *, key=None, reverse=False: None, node)
         return builtin.sort(s, sequences.indexable(s, receiver), nodes)
     if not (of.is_container or issubclass(of.python, str | tuple)):
-        raise Mismatch(f"this call of `{of}.{name}` is not supported: write a helper function")
+        raise Mismatch(
+            f"this call of `{of}.{name}` is not supported: write a helper function", *[of] * hasattr(str, name)
+        )
     if (
         name == ("update" if isinstance(of, t.Dict | t.Set) else "extend")
         and of.is_container
@@ -275,7 +276,7 @@ def _static(s: Scope, function: Any, node: ast.Call, want: t.Type | None) -> Val
         assert isinstance(of, t.Record)
         fields = matched(s, hints.constructor(function), of.fields, node)
         return builtin.constructed(s, of, fields)
-    if inspect.isfunction(function) and str(function.__module__).partition(".")[0] not in sys.stdlib_module_names:
+    if hints.is_own_function(function):
         return helper(s, function, node)
     if isinstance(function, enum.EnumType):
         return member_of(s, function, s.expr(bind(lambda value, /: None, node)["value"]), is_named=False)
@@ -287,6 +288,8 @@ def member_of(s: Scope, cls: Any, wanted: Value, *, is_named: bool) -> Value:
     of, wanted = s.module.declare(hints.read(cls)), s.hold(wanted)
     if wanted.type == of and not is_named:
         return wanted
+    if is_named:
+        dicts.check_hashable(wanted)
     if "_missing_" in vars(cls):
         raise Unsupported("`_missing_` is not supported: look the member up in a constant dict")
     found, is_found = s.let(filler(s, of).code, of, mutable=True), s.let("false", t.BOOL, mutable=True)

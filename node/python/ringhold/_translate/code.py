@@ -11,6 +11,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from .._schema import types as t
+from .._schema.classes import TEXT_KEYS
 from .._schema.source import Consequence, Location, Unsupported, location_of
 from . import links
 from .helpers import Helper
@@ -24,6 +25,8 @@ _T = TypeVar("_T")
 UNKNOWN: Any = object()
 # Longer expressions get a temporary, which keeps them within the checker's limits of nesting.
 _CODE_MAX = 120
+BYTES_PER_STEP = 256
+_COPIES_PER_STEP = 512
 _TAKEN = t.KEYWORDS | t.UNUSABLE | {"state", "ctx", "id", "handle", "message", "item", "slot"}
 
 
@@ -39,6 +42,11 @@ def _message(cause: str) -> str:
 
 class Mismatch(Unsupported):
     """A value has the wrong type. If that holds for only some members of a union, those fault at run time."""
+
+    def __init__(self, message: str, *no_texts: t.Type) -> None:
+        """`no_texts` are the types that were found where text would fit. A key among them gets other advice."""
+        is_key = any(isinstance(member, t.Int) and member.is_key for of in no_texts for member in of.members)
+        super().__init__(f"the key is an integer, and cannot be used as text. {TEXT_KEYS}" if is_key else message)
 
 
 class Precedence(enum.IntEnum):
@@ -184,13 +192,15 @@ class Names:
 
     def __init__(self) -> None:
         self._used = set(_TAKEN)
+        self._last: dict[str, int] = {}
 
     def new(self, wanted: str) -> str:
-        name, number = wanted, 1
+        name, number = wanted, self._last.get(wanted, 1)
         while name in self._used:
             number += 1
             name = f"{wanted}_{number}"
         self._used.add(name)
+        self._last[wanted] = number
         return name
 
 
@@ -243,6 +253,7 @@ class Code:
         return helper.name
 
     def emit(self, text: str, *, continues: bool = False) -> None:
+        self.module.spend(1 + len(text) // BYTES_PER_STEP)
         self.lines.append(Line(text, self.location, continues))
 
     def close(self) -> None:
@@ -319,6 +330,11 @@ class Code:
         # Any other expression is copied in either case.
         is_assigned = value.is_name and any(Write((name,), Effect.REPLACES) in writes for name in value.reads)
         return self.hold(value, variables=is_assigned)
+
+    def use_zone(self, *types: t.Type) -> None:
+        """Records that the zone of any `datetime` in these types matters at the current line."""
+        if any(t.TIME in of.walk() for of in types):
+            self.module.zone_uses.append(self.location)
 
     def may_fault(self, cause: str, code: str = "fault_exception") -> None:
         """Records that the current line can fault."""
@@ -404,6 +420,7 @@ class Code:
         return self.roots.setdefault(code, Root("an object", code, of, Kind.VARIABLE))
 
     def is_object(self, of: t.Type) -> bool:
+        self.module.examine(of)
         return any(part.is_container or self.module.is_changed(part) for part in of.walk())
 
     def is_attribute(self, name: str) -> bool:
@@ -411,10 +428,12 @@ class Code:
         return name in self.module.attributes
 
     def wrote(self, write: Write) -> None:
+        self.module.spend(len(self.flow.writes) / _COPIES_PER_STEP)
         self.flow = replace(self.flow, writes=self.flow.writes | {len(self.writes)})
         self.writes.append(write)
 
     def facts(self, what: Is, variable: Root | None = None) -> list[Fact]:
+        self.module.spend(len(self.flow.facts) / _COPIES_PER_STEP)
         found = (fact for fact in self.flow.facts if fact.what == what)
         return sorted(fact for fact in found if not variable or fact.variable == variable.code)
 

@@ -27,6 +27,10 @@ def _is_text(value: Value) -> bool:
     return issubclass(value.type.python, str)
 
 
+def _beside_text(a: Value, b: Value) -> list[t.Type]:
+    return [a.type, b.type] if _is_text(a) or _is_text(b) else []
+
+
 def _compared_parts(c: Scope, value: Value) -> list[Value]:
     parts = items_of(c, c.hold(value))
     if not dataclasses.is_dataclass(cls := value.type.python):
@@ -91,7 +95,8 @@ def order(c: Scope, op: str, a: Value, b: Value) -> Value:
     elif isinstance(a.type, t.Record) and hints.is_written(hints.inherited(a.type.cls, "__lt__")):
         raise Unsupported("`__lt__` is not supported: write `@dataclass(order=True)`, or give a `key`")
     elif a.type != b.type or a.type not in (t.TIME, t.DATE, t.DELTA):
-        raise Mismatch(f"`{a.type} {op} {b.type}` is not supported: compare numbers, texts, or times of one kind")
+        advice = "compare numbers, texts, or times of one kind"
+        raise Mismatch(f"`{a.type} {op} {b.type}` is not supported: {advice}", *_beside_text(a, b))
     return c.pure(operation("{} {} {}", t.BOOL, a, op, b))
 
 
@@ -131,7 +136,8 @@ def equal(c: Scope, a: Value, b: Value, *, is_item: bool = False) -> Value:
     if a.type.python is not b.type.python:
         if any(each.type == t.NONE or isinstance(each.type, t.Record) for each in (a, b)):
             return constant(c, False)
-        raise Mismatch(f"cannot compare `{a.type}` with `{b.type}`: compare values of the same type")
+        advice = "compare values of the same type"
+        raise Mismatch(f"cannot compare `{a.type}` with `{b.type}`: {advice}", *_beside_text(a, b))
     if isinstance(a.type, t.Record | t.Tuple) or a.type == t.NONE:
         if len(a.type.parts) != len(b.type.parts):
             return constant(c, False)

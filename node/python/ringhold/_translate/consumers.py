@@ -73,7 +73,7 @@ def collect(
 
 def _has_fixed_length(turn: Turn) -> bool:
     [first, *more] = turn.sources
-    return not (more or turn.is_filtered or first.checks) and first.count.constant not in (UNKNOWN, 0)
+    return not (more or turn.is_filtered or first.checks or first.is_even) and first.count.constant not in (UNKNOWN, 0)
 
 
 def _made(s: Scope, cls: type, turn: Turn, parts: list[t.Type]) -> t.Container:

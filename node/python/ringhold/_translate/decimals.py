@@ -97,8 +97,21 @@ def binary(c: Scope, op: str, left: Value, right: Value) -> Value:
         is_defined = divides if op == "%" else f"{divides} || {truth(c, a).code}"
         c.require(is_defined, decimal.InvalidOperation, "division by zero")
         c.require(divides, decimal.DivisionByZero, "division by zero")
+    if op in ("//", "%"):
+        _require_below(c, a.atom, f"{b.atom}.abs() * Decimal::new(1, -{t.DECIMAL_DIGITS})")
     result = _computed(c, _OPERATORS[op].format(a.atom, b.atom))
     return replace(result, type=t.DECIMAL_OR_ZERO) if may_be_integers else result
+
+
+def _require_below(c: Scope, own: str, bound: str) -> None:
+    """Lets `except` catch a result with too many digits. Without one, the operation faults."""
+    if c.catcher(decimal.InvalidOperation):
+        c.require(f"{own}.abs() < {bound}", decimal.InvalidOperation, "the result has too many digits")
+
+
+def _quantized(c: Scope, own: str, method: str, places: str) -> Value:
+    _require_below(c, own, f"Decimal::new(1, {places} - {t.DECIMAL_DIGITS})")
+    return _computed(c, f"{own}.{method}({places})")
 
 
 def _may_be_integer(value: Value) -> bool:
@@ -133,7 +146,7 @@ def real(c: Scope, value: Value) -> Value:
 
 
 def rounded(c: Scope, value: Value, digits: Value) -> Value:
-    return _computed(c, f"{operand(c, value).atom}.round({digits.code})")
+    return _quantized(c, operand(c, value).atom, "round", c.hold(digits).atom)
 
 
 def text(c: Scope, value: Value) -> Value:
@@ -160,12 +173,12 @@ def method(c: Scope, value: Value, name: str, given: dict[str, Value]) -> Value:
     if name == "normalize":
         return _computed(c, f"{own}.normalize()")
     if name == "to_integral_value":
-        places = f"{own}.places().min(0)"
-    elif isinstance(unit := given["exp"].constant, decimal.Decimal) and unit.is_finite():
+        return _computed(c, f"{own}.{_ROUNDINGS[mode]}({own}.places().min(0))")
+    if isinstance(unit := given["exp"].constant, decimal.Decimal) and unit.is_finite():
         places = str(-int(unit.as_tuple().exponent))
     else:
         places = f"{operand(c, given['exp']).atom}.places()"
-    return _computed(c, f"{own}.{_ROUNDINGS[mode]}({places})")
+    return _quantized(c, own, _ROUNDINGS[mode], places)
 
 
 METHODS: dict[str, Callable[..., None]] = {

@@ -58,9 +58,16 @@ def entry(c: Scope, container: Value, view: str, at: str) -> Value:
     return c.let(f"match {container.atom}.{method}({at}) {{ Some(item) => *item, None => unreachable!() }}", of.key)
 
 
+def check_hashable(key: Value) -> None:
+    for part in key.type.walk():
+        if part.python.__hash__ is None:
+            raise Unsupported(f"`{part}` is unhashable, so it cannot be looked up: use a tuple or a frozen record")
+
+
 def position(c: Scope, container: Value, key: Value) -> str:
     """Returns a variable with the position of a key, or -1. Unlike a `Map`, it takes a key of any size."""
     of, is_constant = _type(container).key, container.constant is not UNKNOWN
+    check_hashable(key)
     if of == t.HOLE:
         return c.let("-1", t.INT).code
     if any(member.python is float for member in key.type.members) and not is_constant:

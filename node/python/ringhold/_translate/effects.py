@@ -38,6 +38,8 @@ _DRAWN = {"random": "random_uniform", "random_normal": "random_normal"}
 
 
 def attribute(s: Scope, name: str) -> Value | None:
+    if name == "now":
+        s.use_zone(t.TIME)
     return postfix("ctx.key()", s.module.actor.key) if name == "key" else _READ.get(name)
 
 
@@ -183,6 +185,11 @@ def send(s: Scope, call: ast.Call, how: str) -> Value:
         raise Unsupported(f"`{receiver.cls.__name__}` has no message `{name}`: its public methods are {known}")
     message, timer = receiver.actor.messages[name], _timer(s, nodes.pop("timer")) if "timer" in nodes else ""
     is_own = receiver is s.module
+    if how != "forward" and call not in s.dropped and not (call in s.returned and message.signature.result == t.NONE):
+        raise Unsupported(
+            f"a sent message gives no reply, so `{name}` has no result here: let the receiver tell this actor back, "
+            "or write `return self.forward(Class, key).method(…)`"
+        )
     if not is_own and any(of.has_askers for _, of in message.signature.parameters):
         raise Unsupported("an asker cannot go to another class: write `return self.forward(Class, key).method(…)`")
     if how == "forward":
@@ -190,6 +197,7 @@ def send(s: Scope, call: ast.Call, how: str) -> Value:
     values = s.operands(list(nodes.values()))
     fields = s.then(values, partial(arguments, s, message.signature, call))
     given = dict(zip(nodes, values, strict=True))
+    s.use_zone(*(each.type for each in fields))
 
     prefix = "" if is_own else f"{receiver.name}::"
     if "key" in given and given["key"].type.python is str and receiver.actor.key == t.U64:

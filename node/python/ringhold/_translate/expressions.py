@@ -27,6 +27,7 @@ from . import (
     texts,
     times,
 )
+from .arguments import bind
 from .code import NOTHING, UNKNOWN, Mismatch, Value, chained, operation, postfix
 from .places import inner
 from .scope import Scope
@@ -34,6 +35,7 @@ from .values import (
     Arm,
     by_case,
     by_member,
+    check_length,
     choose,
     common_type,
     constant,
@@ -242,6 +244,8 @@ def binary(s: Scope, operator: ast.operator, left: Value, right: Value, want: t.
     if issubclass(a.python, str) or issubclass(b.python, str):
         if op == "*":
             text, count = (left, right) if issubclass(a.python, str) else (right, left)
+            if text.constant is not UNKNOWN and isinstance(count.constant, int):
+                check_length(len(text.constant) * count.constant)
             return numbers.folded(s, op, text, count) or s.library("repeat_text", present(s, text), integer(s, count))
         if op == "%" and type(left.constant) is str:
             return formats.percent(s, left.constant, right)
@@ -364,7 +368,8 @@ def _chain(s: Scope, left: Value, ops: Sequence[ast.cmpop], nodes: Sequence[ast.
     work = partial(_operand, s, node)
     if isinstance(ops[0], ast.In | ast.NotIn):
         if isinstance(node, ast.Call) and s.static(node.func) is range and len(ops) == 1 and len(node.args) < 3:
-            bounds = [constant(s, 0), *s.then(earlier, partial(s.operands, node.args))][-2:]
+            nodes = list(bind(lambda first, stop=None, /: None, node).values())
+            bounds = [constant(s, 0), *s.then(earlier, partial(s.operands, nodes))][-2:]
             return _within(s, isinstance(ops[0], ast.In), s.hold(integer(s, earlier[0])), *bounds)
         if isinstance(known := s.shared(node), range) and known.step == 1 and len(ops) == 1:
             bounds = [constant(s, known.start), constant(s, known.stop)]
@@ -378,6 +383,8 @@ def _chain(s: Scope, left: Value, ops: Sequence[ast.cmpop], nodes: Sequence[ast.
         elif loops.is_lazy(s, node):
             work = partial(consumers.iterable, s, node, order=loops.Order.UNKNOWN)
     right = s.then(earlier, work)
+    for each in (left, right) if isinstance(node, ast.Set) and isinstance(ops[0], ast.In | ast.NotIn) else ():
+        dicts.check_hashable(each)
     if len(ops) == 1:
         return _compared(s, ops[0], earlier[0], right)
     right = s.hold(right)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import string
 from collections.abc import Mapping
+from functools import partial
 
 from .._schema import hints
 from .._schema import types as t
@@ -12,7 +14,7 @@ from .._schema.source import Unsupported
 from . import decimals, numbers, sequences, texts, times
 from .code import UNKNOWN, Value
 from .scope import Scope
-from .values import by_case, by_member, choose, constant, items_of, may_be_integer, number, real
+from .values import by_case, by_member, check_length, choose, constant, items_of, may_be_integer, number, real
 
 _SPECIFICATION = re.compile(
     r"(?:(?P<fill>.)?(?P<align>[<>]))?(?P<sign>[-+ ]?)(?P<zero>0?)(?P<width>\d{0,3})(?P<group>[,_]?)"
@@ -33,10 +35,10 @@ def formatted(c: Scope, value: Value, specification: str = "", conversion: str =
     if value.type == t.HOLE:
         return constant(c, "")
     if isinstance(value.type, t.Enum) or (value.constant is not UNKNOWN and not c.is_object(value.type)):
-        work = ("{" + (f"!{conversion}" if conversion else "") + f":{specification}}}").format
+        work = partial(_of_constant, specification, conversion)
         try:
             return by_member(c, value, work) if value.constant is UNKNOWN else constant(c, work(value.constant))
-        except (TypeError, ValueError) as error:
+        except (OverflowError, TypeError, ValueError) as error:
             raise Unsupported(f"cannot format this: {error}") from None
     if value.type in (t.TIME, t.DATE) and specification and not conversion:
         return strftime(c, value, specification)
@@ -60,31 +62,57 @@ def formatted(c: Scope, value: Value, specification: str = "", conversion: str =
     return texts.padded(c, text, int(options["width"]), options["fill"] or options["zero"] or " ", is_left=is_left)
 
 
+def _of_constant(specification: str, conversion: str, value: object) -> str:
+    check_length(max(map(int, re.findall(r"\d+", specification)), default=0))
+    return format(string.Formatter().convert_field(value, conversion or None), specification)
+
+
 def template(c: Scope, text: str, given: Mapping[str, Value]) -> Value:
     """Translates `str.format`. The keys of positional arguments are their numbers."""
-    parts, numbered = [], 0
-    for words, name, specification, conversion in string.Formatter().parse(text):
-        parts.append(constant(c, words))
-        if name is not None:
-            name, numbered = name or str(numbered), numbered + (not name)
-            if name not in given:
+    positions, are_automatic = itertools.count(), set()
+
+    def filled(text: str, depth: int) -> Value:
+        parts = []
+        for words, name, options, conversion in _fields(text):
+            parts.append(constant(c, words))
+            if name is None:
+                continue
+            are_automatic.update([not name] if not name or name.isdecimal() else [])
+            if len(are_automatic) > 1:
+                raise Unsupported("this format mixes `{}` with numbered fields: number all of them, or none")
+            if (name := name or str(next(positions))) not in given:
                 raise Unsupported(f"the field `{name}` has no plain argument: write an f-string")
-            parts.append(formatted(c, given[name], specification or "", conversion or ""))
-    return texts.joined(c, parts)
+            if depth > 1 or conversion not in (None, "a", "r", "s"):
+                raise Unsupported(f"the field `{name}` is invalid: write it as `{{{name}}}`, or as `{{{name}!r:>8}}`")
+            if (specification := filled(options or "", depth + 1).constant) is UNKNOWN:
+                raise Unsupported("a format must be constant: write it out, as in `{:.2f}`")
+            parts.append(formatted(c, given[name], specification, conversion or ""))
+        return texts.joined(c, parts)
+
+    return filled(text, 0)
+
+
+def _fields(text: str) -> list[tuple[str, str | None, str | None, str | None]]:
+    try:
+        return list(string.Formatter().parse(text))
+    except ValueError as error:
+        raise Unsupported(f"this format is invalid: {error}. Write `{{{{` or `}}}}` for a brace") from None
 
 
 def percent(c: Scope, text: str, given: Value) -> Value:
     """Translates `%` with the usual conversions."""
     values = list(items_of(c, c.hold(given))) if isinstance(given.type, t.Tuple) else [given]
     parts = []
-    for at, piece in enumerate(re.split(r"(%[\d.]*.)", text)):
+    for at, piece in enumerate(re.split(r"(%[\d.]*.?)", text)):
         if at % 2 == 0 or piece == "%%":
             parts.append(constant(c, piece.replace("%%", "%")))
+        elif piece == "%":
+            raise Unsupported("this format is incomplete: write `%%` for a percent sign")
         elif not values or issubclass(given.type.python, tuple) != isinstance(given.type, t.Tuple):
             raise Unsupported("the arguments do not match this format: write an f-string")
         elif piece in ("%s", "%r"):
             parts.append(formatted(c, values.pop(0), conversion=piece[1]))
-        elif re.fullmatch(r"%\d*d|%\d*(\.\d+)?f", piece):
+        elif re.fullmatch(r"%\d*d|%\d*(\.\d+)?f", piece, re.ASCII):
             parts.append(formatted(c, number(c, values.pop(0)), piece[1:]))
         else:
             raise Unsupported(f"the format `{piece}` is not supported: write an f-string")

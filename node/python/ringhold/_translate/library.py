@@ -51,6 +51,10 @@ def from_micros(micros):
     """Returns the time this many microseconds after the start of 1970."""
 
 
+def real(number):
+    """Like `float`, but it does not parse text."""
+
+
 def multiply_add(a, b, addend):
     """Rounds only once."""
 
@@ -82,7 +86,7 @@ def rotate(items, steps=1):
         items.append(items.popleft())
 
 
-def bisect_left(items, item):
+def bisect_left(items, item, /):
     low, high = 0, len(items)
     while low < high:
         middle = (low + high) // 2
@@ -93,7 +97,7 @@ def bisect_left(items, item):
     return low
 
 
-def bisect_right(items, item):
+def bisect_right(items, item, /):
     low, high = 0, len(items)
     while low < high:
         middle = (low + high) // 2
@@ -104,11 +108,11 @@ def bisect_right(items, item):
     return low
 
 
-def insort_left(items, item):
+def insort_left(items, item, /):
     items.insert(bisect_left(items, item), item)
 
 
-def insort_right(items, item):
+def insort_right(items, item, /):
     items.insert(bisect_right(items, item), item)
 
 
@@ -133,19 +137,19 @@ def _sink_item(heap, top):
     _raise_item(heap, at, top)
 
 
-def heappush(heap, item):
+def heappush(heap, item, /):
     heap.append(item)
     _raise_item(heap, len(heap) - 1, 0)
 
 
-def heappop(heap):
+def heappop(heap, /):
     heap[0], heap[-1] = heap[-1], heap[0]
     first = heap.pop()
     _sink_item(heap, 0)
     return first
 
 
-def heapify(heap):
+def heapify(heap, /):
     for at in reversed(range(len(heap) // 2)):
         _sink_item(heap, at)
 
@@ -298,7 +302,7 @@ def rsplit(text, separator=None, most=-1):
         return [part[::-1] for part in reversed(split(text[::-1], separator[::-1], most))]
 
 
-def compare_digest(a, b):
+def compare_digest(a, b, /):
     """Does not stop at the first difference."""
     if not (a.isascii() and b.isascii()):
         raise TypeError("comparing strings with non-ASCII characters is not supported")
@@ -403,12 +407,14 @@ def repeat_text(text, count):
 
 
 def ljust(text, width, fill=" "):
-    limit(len(fill) == 1, "TypeError: the fill must be one character")
+    if len(fill) != 1:
+        raise TypeError("the fill must be one character")
     return text + fill * (width - len(text))
 
 
 def rjust(text, width, fill=" "):
-    limit(len(fill) == 1, "TypeError: the fill must be one character")
+    if len(fill) != 1:
+        raise TypeError("the fill must be one character")
     return fill * (width - len(text)) + text
 
 
@@ -496,6 +502,8 @@ def parse_float(text):
 def round_integer(number, digits):
     if digits >= 0:
         return number
+    if digits < -19 or (digits == -19 and abs(number) <= 5 * 10**18):
+        return 0
     unit = 10**-digits
     low, rest = divmod(number, unit)
     return (low + (2 * rest > unit or (2 * rest == unit and low % 2 == 1))) * unit
@@ -507,10 +515,10 @@ def gcd(a, b):
     return abs(a)
 
 
-def isclose(a, b, rel_tol=1e-9, abs_tol=0.0):
+def isclose(a, b, *, rel_tol=1e-9, abs_tol=0.0):
     if rel_tol < 0 or abs_tol < 0:
         raise ValueError("tolerances must be non-negative")
-    x, y = float(a), float(b)
+    x, y = real(a), real(b)
     if x == y or math.isinf(x) or math.isinf(y):
         return x == y
     return abs(y - x) <= abs(rel_tol * y) or abs(y - x) <= abs(rel_tol * x) or abs(y - x) <= abs_tol
@@ -535,7 +543,7 @@ def _exact_parts(numbers):
     """Returns floats that do not overlap, in ascending order of size, whose exact sum is that of the numbers."""
     parts: list[float] = []
     for number in numbers:
-        rest, kept = float(number), 0
+        rest, kept = real(number), 0
         for at in range(len(parts)):
             small, large = (parts[at], rest) if abs(parts[at]) < abs(rest) else (rest, parts[at])
             rest = large + small
@@ -639,7 +647,8 @@ def median(numbers):
 
 
 def make_date(year, month, day):
-    limit((abs(year) | abs(month) | abs(day)) < 2**31, "OverflowError: a field of the date is too large")
+    if min(year, month, day) < -(2**31) or max(year, month, day) >= 2**31:
+        raise OverflowError("a field of the date is too large")
     made = from_ymd(year, month, day)
     if made is None:
         raise ValueError("the date does not exist, or is out of range")
@@ -647,7 +656,8 @@ def make_date(year, month, day):
 
 
 def make_time(year, month, day, hour, minute, second, microsecond):
-    limit((abs(hour) | abs(minute) | abs(second) | abs(microsecond)) < 2**31, "OverflowError: a field is too large")
+    if min(hour, minute, second, microsecond) < -(2**31) or max(hour, minute, second, microsecond) >= 2**31:
+        raise OverflowError("a field is too large")
     days = make_date(year, month, day).toordinal() - 719_163
     if not (0 <= hour < 24 and 0 <= minute < 60 and 0 <= second < 60 and 0 <= microsecond < 1_000_000):
         raise ValueError("the time of day is out of range")

@@ -16,13 +16,15 @@ from typing import NamedTuple, cast
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import dicts, numbers, objects, sequences, texts
-from .code import UNKNOWN, Line, Target, Value, operation, temporary
+from .code import UNKNOWN, Line, Target, Value, exception_cause, operation, temporary
 from .places import STATE, Effect, Flow, Is, Kind, Write, inner
 from .scope import Scope, stored_names
 from .values import choose, constant, integer, make_tuple, present
 
-SOURCES = (range, reversed, enumerate, zip, iter, itertools.pairwise)
+_ITERATORS = (reversed, enumerate, zip, iter, itertools.pairwise)
+SOURCES = (range, *_ITERATORS)
 UNORDERED = "this depends on the order of a set: write `sorted(…)`"
+_UNEVEN = "the arguments of zip() differ in length"
 
 
 class Order(enum.IntEnum):
@@ -51,6 +53,8 @@ class Source:
     order: Order = Order.DEFINED
     named: tuple[Value, ...] = ()
     """Attributes that are its items. They may be changed, but not replaced."""
+    is_even: str = ""
+    """For a strict `zip`, whether its arguments have one length. CPython raises only after the last turn."""
 
 
 Position = Callable[[], str]
@@ -80,6 +84,13 @@ def is_lazy(s: Scope, node: ast.expr) -> bool:
         case ast.Call(func=function):
             return any(s.static(function) is each for each in (*SOURCES, map, filter))
     return isinstance(node, ast.GeneratorExp) or isinstance(s.shared(node), enum.EnumType | range)
+
+
+def is_iterator(s: Scope, node: ast.expr) -> bool:
+    """Returns whether an expression has a `next`. Unlike a range or a view, it then has no `len`."""
+    if isinstance(node := _as_generator(s, node), ast.Call):
+        return is_lazy(s, node) and s.static(node.func) in (*_ITERATORS, map, filter)
+    return isinstance(node, ast.GeneratorExp)
 
 
 def is_generator(s: Scope, node: ast.expr) -> bool:
@@ -122,7 +133,7 @@ def source(s: Scope, node: ast.expr) -> Source:
             case [_, *more] if function is range and len(more) < 3 and not options:
                 return _range(s, [s.hold(integer(s, each), variables=True) for each in s.operands(node.args)])
             case [only] if function is iter and not options:
-                return source(s, only)
+                return replace(source(s, only), is_reversible=False)
             case [only] if function is itertools.pairwise and not options:
                 return _pairs(s, _ordered(source(s, only)))
             case [only] if function is reversed and not options:
@@ -247,7 +258,7 @@ def _reversed(over: Source) -> Source:
 
 
 def _pairs(s: Scope, over: Source) -> Source:
-    if over.checks:
+    if over.checks or over.is_even:
         raise Unsupported("`pairwise` needs a list here: write `list(…)`")
     count = s.let(f"{over.count.atom} - 1", t.INT)
 
@@ -273,21 +284,26 @@ def _zipped(s: Scope, nodes: list[ast.expr], strict: ast.expr | None) -> Source:
         mark, later = len(s.writes), _ordered(source(s, node))
         for earlier in sources:
             _check_unchanged(earlier, s.writes[mark:])
+        if later.is_even:
+            s.check(later.is_even, exception_cause(ValueError, _UNEVEN))
         sources.append(later)
     if not isinstance(strict, ast.Constant | None):
         raise Unsupported("`strict` must be a literal: write `True` or `False`")
     counts = [each.count for each in sources]
-    if strict and strict.value:
-        same = " && ".join(f"{counts[0].atom}.max(0) == {other.atom}.max(0)" for other in counts[1:])
-        s.check(same, "ValueError: the arguments of zip() differ in length")
+    same = " && ".join(f"{counts[0].atom}.max(0) == {other.atom}.max(0)" for other in counts[1:])
+    is_even = s.let(same, t.BOOL).code if strict and strict.value else ""
     if all(each.constant is not UNKNOWN for each in counts):
         count = constant(s, min(each.constant for each in counts))
     else:
-        count = s.let(counts[0].atom + "".join(f".min({other.code})" for other in counts[1:]), t.INT)
+        count = s.let(counts[0].atom + "".join(f".min({other.code})" for other in counts[1:]) + ".max(0)", t.INT)
     containers = tuple(container for each in sources for container in each.containers)
     checks = tuple(check for each in sources for check in each.checks)
     size = min(each.size for each in sources)
-    return Source(count, lambda at: make_tuple([each.item(at) for each in sources]), size, containers, checks=checks)
+
+    def item(at: Value) -> Value:
+        return make_tuple([each.item(at) for each in sources])
+
+    return Source(count, item, size, containers, checks=checks, is_even=is_even)
 
 
 def _check_unchanged(over: Source, writes: list[Write]) -> None:
@@ -323,7 +339,9 @@ def looping(s: Scope, over: Source, label: str = "", again: Target | None = None
         with s.aside() as first:
             for check in over.checks:
                 check()
-            if over.checks:
+            if over.is_even:
+                s.require(f"{at} != {over.count.atom} || {over.is_even}", ValueError, _UNEVEN)
+            if has_last_check := over.checks or over.is_even:
                 s.emit(f"if {at} == {over.count.atom} {{ break; }}")
             item = over.item(temporary(at, t.INT))
         for root in roots:
@@ -347,7 +365,7 @@ def looping(s: Scope, over: Source, label: str = "", again: Target | None = None
     if over.iterator and not is_changed and {at, STATE}.isdisjoint(s.reads[first_read:]):
         turns, first = over.iterator, [Line(f"let {item.code}: {item.type.rust} = *{at};", s.location)]
     else:
-        turns = f"0i64..{over.count.atom}{' + 1' if over.checks else ''}"
+        turns = f"0i64..{over.count.atom}{' + 1' if has_last_check else ''}"
     with s.block(f"{label}: for {at} in {turns}" if label else f"for {at} in {turns}"):
         s.lines += first + body
 

@@ -14,7 +14,7 @@ from .._schema import types as t
 from .._schema.source import Unsupported
 from . import decimals, numbers, texts, times
 from .code import UNKNOWN, Value, postfix
-from .numbers import DOMAIN, OUTSIDE_DOMAIN, RANGE
+from .numbers import OUTSIDE_DOMAIN, OUTSIDE_RANGE
 from .scope import Scope
 from .values import by_case, constant, integer, make_tuple, may_be_integer, number, present, real, truth
 
@@ -77,7 +77,7 @@ def _int(c: Scope, x: Value, base: Value | None = None) -> Value:
     return c.library("parse_int" if base.constant == 10 else "parse_hex", texts.variable(c, x))
 
 
-def _float(c: Scope, x: Value) -> Value:
+def to_float(c: Scope, x: Value) -> Value:
     return (decimals.real if x.type == t.DECIMAL else real)(c, x)
 
 
@@ -107,7 +107,7 @@ def _divmod(c: Scope, a: Value, b: Value) -> Value:
 def _exp(c: Scope, x: Value) -> Value:
     x = c.hold(real(c, x))
     result = c.hold(_plain("exp", c, x))
-    c.check(f"{result.code}.is_finite() || !{x.atom}.is_finite()", RANGE)
+    c.require(f"{result.code}.is_finite() || !{x.atom}.is_finite()", OverflowError, OUTSIDE_RANGE)
     return result
 
 
@@ -117,7 +117,7 @@ def _log(c: Scope, x: Value, base: Value | None = None) -> Value:
 
 
 def _pow(c: Scope, base: Value, exponent: Value) -> Value:
-    return numbers.float_power(c, real(c, base), real(c, exponent))
+    return numbers.float_power(c, real(c, base), real(c, exponent), is_operator=False)
 
 
 def _arc(is_sine: bool, c: Scope, x: Value) -> Value:
@@ -135,7 +135,7 @@ def _atan2(c: Scope, y: Value, x: Value) -> Value:
 def _fmod(c: Scope, x: Value, y: Value) -> Value:
     x, y = c.hold(real(c, x)), c.hold(real(c, y))
     rest = c.let(f"{x.atom} % {y.atom}", t.FLOAT)
-    c.check(f"!{rest.code}.is_nan() || {x.atom}.is_nan() || {y.atom}.is_nan()", DOMAIN)
+    c.require(f"!{rest.code}.is_nan() || {x.atom}.is_nan() || {y.atom}.is_nan()", ValueError, OUTSIDE_DOMAIN)
     return rest
 
 
@@ -153,7 +153,7 @@ FUNCTIONS: dict[object, Callable[..., Value]] = {
     abs: _abs,
     bool: truth,
     divmod: _divmod,
-    float: partial(_parsing, "float", _float),
+    float: partial(_parsing, "float", to_float),
     int: _int,
     ord: lambda c, text: c.library("ordinal", present(c, text)),
     math.gcd: lambda c, a, b: c.library("gcd", integer(c, a), integer(c, b)),

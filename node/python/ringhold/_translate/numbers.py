@@ -15,9 +15,9 @@ from .values import INEXACT, OVERFLOW, constant, convert, exactly_real, may_be_i
 
 _BY_ZERO = "division by zero"
 BY_ZERO = exception_cause(ZeroDivisionError, _BY_ZERO)
+_ZERO_POWER = "zero cannot be raised to a negative power"
 OUTSIDE_DOMAIN = "math domain error"
-DOMAIN = exception_cause(ValueError, OUTSIDE_DOMAIN)
-RANGE = "OverflowError: math range error"
+OUTSIDE_RANGE = "math range error"
 
 _FOLDED: dict[str, Callable[[Any, Any], Any]] = {
     "+": operator.add,
@@ -104,21 +104,28 @@ def strict(c: Code, op: str, a: Value, b: Value) -> Value:
 def whole(c: Code, rounded: str) -> Value:
     """Converts a float without a fraction."""
     value = c.let(rounded, t.FLOAT)
+    c.require(f"!{value.code}.is_nan()", ValueError, "cannot convert float NaN to integer")
+    if c.catcher(OverflowError):
+        c.require(f"!{value.code}.is_infinite()", OverflowError, "cannot convert float infinity to integer")
     c.check(
         f"{value.code} >= {-(2.0**63)} && {value.code} < {2.0**63}", "OverflowError: the float is no 64-bit integer"
     )
     return operation("{} as i64", t.INT, value)
 
 
-def float_power(c: Code, base: Value, exponent: Value) -> Value:
+def float_power(c: Code, base: Value, exponent: Value, *, is_operator: bool = True) -> Value:
+    """Translates `**`, or else `math.pow`, which raises other exceptions."""
     base, exponent = c.hold(base), c.hold(exponent)
     x, y = base.atom, exponent.atom
     power = c.let(f"{x} * {x}" if exponent.constant == 2 else f"{x}.powf({exponent.code})", t.FLOAT)
     # From finite operands, Python raises or returns a complex number in exactly these cases.
-    c.check(
-        f"{power.code}.is_finite() || !{x}.is_finite() || !{y}.is_finite()",
-        "ArithmeticError: the power is too large, complex or a division by zero",
-    )
+    with c.block(f"if !{power.code}.is_finite() && {x}.is_finite() && {y}.is_finite()"), c.maybe():
+        if exponent.constant != 2 and is_operator:
+            c.require(f"{x} != 0.0", ZeroDivisionError, _ZERO_POWER)
+            c.check(f"!{power.code}.is_nan()", "ArithmeticError: the power is complex")
+        elif exponent.constant != 2:
+            c.require(f"{x} != 0.0 && !{power.code}.is_nan()", ValueError, OUTSIDE_DOMAIN)
+        c.throw(OverflowError, exception_cause(OverflowError, OUTSIDE_RANGE))
     return power
 
 
@@ -152,9 +159,13 @@ def _of_integers(c: Code, op: str, a: Value, b: Value) -> Value:
     a, b = c.hold(a), c.hold(b)
     if op in ("//", "%"):
         return _floored(c, op, a, b)
-    if b.constant is UNKNOWN or b.constant < 0:
-        what = "exponent of an integer: write `float(…)` for the base" if op == "**" else "shift count"
-        c.check(f"{b.atom} >= 0", f"ValueError: negative {what}")
+    may_be_negative = b.constant is UNKNOWN or b.constant < 0
+    if may_be_negative and op != "**":
+        c.require(f"{b.atom} >= 0", ValueError, "negative shift count")
+    elif may_be_negative:
+        if a.constant in (UNKNOWN, 0):
+            c.require(f"{b.atom} >= 0 || {a.atom} != 0", ZeroDivisionError, _ZERO_POWER)
+        c.check(f"{b.atom} >= 0", "ValueError: negative exponent of an integer: write `float(…)` for the base")
     if op == "**":
         if b.constant == 2:
             return strict(c, "*", a, a)

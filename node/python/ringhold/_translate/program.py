@@ -14,7 +14,7 @@ from .._conform import conformed
 from .._schema import capacities, defaults
 from .._schema import types as t
 from .._schema.classes import ActorClass, Message, describe, read_signature, type_name
-from .._schema.source import Location, Problems, Unsupported, blamed, blamed_on, location_of
+from .._schema.source import Location, Problems, TooLarge, Unsupported, blamed, blamed_on, find_member, location_of
 from ..errors import SourceError
 from . import decimals, declarations, effects, functions, helpers, layouts_file, numbers, required, sequences, times
 from .code import NOTHING, Code, Names, Site, plain, temporary
@@ -34,6 +34,9 @@ _EDITION = "//@ translation 2"
 _LINTS = "#[allow(warnings, clippy::all)]"
 _QUOTED_MAX = 100
 _PASSES_MAX = 100
+STEPS_MAX = 100_000
+"""The work for one class, in all its passes. A step is a node of a syntax tree, an item of a constant or a line."""
+_PARTS_PER_STEP = 8
 SOURCE_BYTES_MAX = 256 << 10
 # The exceptions for the faults that have no text in the source.
 _CAUSES = [
@@ -137,9 +140,7 @@ def translate(
         # The frames of the translator would only hide the user's line.
         raise error.with_traceback(None) from None
     except Unsupported as error:
-        raise SourceError(str(error)) from None
-    except RecursionError:
-        raise SourceError("an expression or a chain of calls is nested too deeply: split it") from None
+        raise error.at(None) from None
 
 
 class _Program:
@@ -152,12 +153,14 @@ class _Program:
         for cls in classes:
             self.module(cls)
         while waiting := [module for module in self.modules.values() if not module.is_translated]:
-            waiting[0].translate()
+            with blamed_on(waiting[0].cls):
+                waiting[0].translate()
 
     def module(self, cls: type) -> Module:
         name = type_name(cls)
         if name not in self.modules:
-            self.modules[name] = Module(self, cls)
+            with blamed_on(cls):
+                self.modules[name] = Module(self, cls)
         if self.modules[name].cls is not cls:
             with blamed_on(cls):
                 raise Unsupported(f"two classes are the actor type `{name}`: rename one, or run both definitions again")
@@ -180,8 +183,13 @@ class _Program:
         for name, module in self.modules.items():
             module.keep_timers(imported[name][-1]["messages"] if name in imported else running.get(name, ()), edits)
             implied.add_implied(edits, module, running.get(name, ()))
-        actors = [line for module in modules for line in module.lines(imported.get(module.actor.name, []))]
-        shared = [line for name in sorted(self._types) for line in declarations.value_type(self._types[name])]
+        actors, shared = [], []
+        for module in modules:
+            with blamed_on(module.cls):
+                actors += module.lines(imported.get(module.actor.name, []))
+        for _, of in sorted(self._types.items()):
+            with blamed_on(of.python):
+                shared += declarations.value_type(of)
         shared += helpers.lines(helper for it in modules for function in it.used() for helper in function.helpers)
         marks = [f"//@ required {it.actor.name}.{path}" for it in modules for path in required.paths(it.actor.state)]
         head = [HEADER, _EDITION, *_CAUSES, *marks, ""]
@@ -222,6 +230,8 @@ class Module:
         self.learned: dict[Hashable, t.Type] = {}
         """What a pass has found out too late: the types of variables, and which dataclasses are changed."""
         self.is_translated = False
+        self.steps = 0.0
+        self._method: Location | None = None
         self._described = self.actor
         self._program = program
         self._receivers: set[str] = set()
@@ -247,6 +257,10 @@ class Module:
         self.called: set[str] = set()
         """The Rust functions that are used."""
         self.clock_readers: dict[FunctionType, None] = {}
+        self.naive_reads: list[Location] = []
+        """The calls of `datetime.now()` without a zone."""
+        self.zone_uses: list[Location] = []
+        """The lines that make a time with a zone, or whose result depends on the zone of a time."""
         self.problems = Problems()
         self.is_complete = True
         """Whether the pass has left out no statement."""
@@ -278,8 +292,41 @@ class Module:
             with self.problems.noting(), blamed_on(self.cls):
                 self.declare(of)
         for message in self.actor.messages.values():
+            self._method = location_of(message.signature.function)
             with self.problems.noting():
                 self.called.add(self.function(message.signature.function, True, None).name)
+        for read in self.naive_reads:
+            if reason := self._need_for_zone():
+                self.problems.add(read.error(f"{reason}, so the time needs a zone: write `datetime.now(timezone.utc)`"))
+
+    def _need_for_zone(self) -> str:
+        """Explains why local time could give other results than UTC. It cannot if times only meet each other."""
+        if self.zone_uses:
+            return f"line {self.zone_uses[0].line} uses a time with a zone, or depends on the zone"
+        for name, message in self.actor.messages.items():
+            signature = message.signature
+            if any(t.TIME in of.walk() for of in (*dict(signature.parameters).values(), signature.result)):
+                return f"`{name}` takes or returns a time"
+        for label, event in self.events.items():
+            if t.TIME in event.walk():
+                return f"the event `{label}` contains a time"
+        for name, of in self.actor.state:
+            if t.TIME in of.walk() and name in self.actor.defaults:
+                return f"the default of `{name}` may contain a time with a zone"
+        return ""
+
+    def spend(self, steps: float) -> None:
+        """Counts work, so that the same class is refused on every machine."""
+        self.steps += steps
+        if self.steps > STEPS_MAX:
+            raise TooLarge(
+                f"translating `{self.cls.__name__}` takes more than {STEPS_MAX:,} steps: split the class, use smaller "
+                "constants, or declare the types and sizes of helpers, so that they are not copied into each caller"
+            ).at(self._method or find_member(self.cls))
+
+    def examine(self, of: t.Type) -> None:
+        """Counts the work of visiting the parts of a type."""
+        self.spend(t.check_size(of) / _PARTS_PER_STEP if of.parts else 0)
 
     def infers_result(self, function: FunctionType) -> bool:
         return any(
@@ -306,6 +353,7 @@ class Module:
         self.learn(float, t.FLOAT)
 
     def declare(self, of: _T) -> _T:
+        self.examine(of)
         if any(isinstance(part, t.Simple) and part.takes_integers and part == t.FLOAT for part in of.walk()):
             self.mix_numbers()
         self._program.declare(of)

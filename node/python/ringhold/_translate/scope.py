@@ -17,7 +17,7 @@ from .._schema.classes import Signature, own_members, visible_names
 from .._schema.source import Consequence, Location, Unsupported, blamed
 from .._schema.trees import tree_of
 from . import library, objects, sequences
-from .code import UNKNOWN, Code, Target, Value, at_place, loaded, operation
+from .code import UNKNOWN, Code, Target, Value, at_place, loaded, operation, postfix
 from .inference import grown
 from .places import Kind, Place, Root, attribute_code
 from .values import as_tuple, assign, constant, items_of, present, storable, variable_type
@@ -98,6 +98,10 @@ class Scope(Code, abc.ABC):
         self.position: tuple[int | None, ...] = ()
         """Identifies the current node within its function."""
         self.clock_reads = 0
+        self.dropped: set[ast.expr] = set()
+        """The expressions whose values nothing reads."""
+        self.returned: set[ast.expr] = set()
+        """The expressions whose values are only returned."""
 
     @property
     def frame(self) -> Frame:
@@ -139,6 +143,12 @@ class Scope(Code, abc.ABC):
         self.module.clock_readers[reader or self.frame.function] = None
         self.needs_context()
 
+    def now(self, *, has_zone: bool, reader: FunctionType | None = None) -> Value:
+        """Translates `datetime.now`."""
+        self.read_clock(reader)
+        (self.module.zone_uses if has_zone else self.module.naive_reads).append(self.location)
+        return postfix("ctx.time()", t.TIME)
+
     def seconds(self, reader: FunctionType | None = None) -> Value:
         """Translates `time.time()`."""
         self.read_clock(reader)
@@ -153,6 +163,7 @@ class Scope(Code, abc.ABC):
         self.position = node.lineno, node.col_offset, node.end_lineno, node.end_col_offset
         try:
             with blamed(self.location):
+                self.module.spend(1)
                 yield
         finally:
             self.location, self.position = around

@@ -41,7 +41,7 @@ def indexable(c: Code, value: Value) -> Value:
     if isinstance(value.type, t.Set) and value.constant is not UNKNOWN:
         value = constant(c, [each.constant for each in constant_items(c, value)])
     if not isinstance(value.type, t.List | t.Deque | t.Vector):
-        raise Mismatch(f"`{value.type}` has no items in a handler: use a list, a deque or a tuple")
+        raise Mismatch(f"`{value.type}` has no items in a handler: use a list, a deque or a tuple", value.type)
     return objects.named(c, value)
 
 
@@ -61,7 +61,7 @@ def length(c: Code, value: Value) -> Value:
     if isinstance(value.type, t.List | t.Tuple):
         return constant(c, value.type.size if isinstance(value.type, t.List) else len(value.type.items))
     if not isinstance(value.type, t.Container):
-        raise Mismatch(f"`len` of `{value.type}` is not supported: use it on a collection or on text")
+        raise Mismatch(f"`len` of `{value.type}` is not supported: use it on a collection or on text", value.type)
     if not value.code:
         return constant(c, len(value.constant if value.items is None else value.items))
     return operation("{}.len() as i64", t.INT, c.hold(value))
@@ -143,7 +143,8 @@ def copy_range(c: Code, made: str, of: t.Container, container: Value, turns: str
 
 def sliced(c: Code, value: Value, start: Value, stop: Value, step: Value, want: t.Type | None) -> Value:
     value = as_tuple(c, present(c, value))
-    if isinstance(value.type, t.Tuple) and UNKNOWN not in (start.constant, stop.constant, step.constant):
+    is_known = all(isinstance(each.constant, int | None) for each in (start, stop, step)) and step.constant != 0
+    if isinstance(value.type, t.Tuple) and is_known:
         return make_tuple(items_of(c, c.hold(value))[start.constant : stop.constant : step.constant])
     if (cls := value.type.python) is collections.deque:
         raise Unsupported("a deque has no slices: write `list(…)[…]`")

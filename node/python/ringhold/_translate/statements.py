@@ -112,6 +112,7 @@ class Body(Scope):
             case ast.Pass() | ast.Expr(value=ast.Constant()):
                 pass
             case ast.Expr(value=value):
+                self.dropped.update(_outcomes(value))
                 self.expr(value, t.NONE if isinstance(value, ast.Call) else None)
             case ast.Assign(targets=targets, value=value):
                 assignments.assign(self, targets, value)
@@ -164,6 +165,8 @@ class Body(Scope):
         self.flow = functools.reduce(operator.or_, flows) if flows else Flow()
 
     def _return(self, node: ast.expr | None) -> None:
+        is_void = isinstance(annotation := self.frame.tree.returns, ast.Constant) and annotation.value is None
+        (self.dropped if is_void else self.returned).update(_outcomes(node))
         if result := self.frame.result:
             self._end_call(result, self.expr(node, result.declared) if node else NOTHING)
         elif isinstance(node, ast.Call) and calls.sending(self, node) == "forward":
@@ -442,6 +445,16 @@ class Body(Scope):
             self.lines += lines
             end.flows += exits
         self.arrive([*end.flows, *earlier] if end.flows else [])
+
+
+def _outcomes(node: ast.expr | None) -> list[ast.expr]:
+    """Returns the parts of an expression that supply its value, and are not tested."""
+    match node:
+        case ast.IfExp(body=first, orelse=second):
+            return _outcomes(first) + _outcomes(second)
+        case ast.BoolOp(values=[*_, last]):
+            return _outcomes(last)
+    return [node] if node else []
 
 
 def _first_iterated(node: ast.AST | None) -> ast.AST | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Sequence
 
 from .._schema import hints
@@ -10,7 +11,7 @@ from .._schema.source import Unsupported
 from . import sequences
 from .code import UNKNOWN, Mismatch, Value, chained, operation, temporary
 from .scope import Scope
-from .values import by_case, by_member, constant, integer, items_of, joined_text
+from .values import by_case, by_member, check_length, constant, integer, items_of, joined_text
 
 _JOINED_BYTES_MAX = 1024
 _CHARACTER = t.Text(4)
@@ -22,10 +23,15 @@ _DIGESTS: dict[str, tuple[str, t.Type]] = {
     "sha256": ("sha_two", t.Text(64)),
 }
 _SIDES = {"strip": (True, True), "lstrip": (True, False), "rstrip": (False, True)}
-_IN_LIBRARY = (
-    "count find index ljust partition removeprefix removesuffix replace rfind rjust rpartition rsplit split "
-    "splitlines zfill"
-).split()
+# The methods in `library`, and the classes of their parameters.
+_IN_LIBRARY: dict[str, tuple[type, ...]] = {
+    **dict.fromkeys("count find index partition removeprefix removesuffix rfind rpartition".split(), (str,)),
+    **dict.fromkeys(("ljust", "rjust"), (int, str)),
+    **dict.fromkeys(("rsplit", "split"), (str, int)),
+    "replace": (str, str, int),
+    "splitlines": (),
+    "zfill": (int,),
+}
 # The bits of `py_classes`. Each test has those that must not occur, and those of which one must.
 _DIGIT, _UPPER, _LOWER, _SPACE, _OTHER, _NOT_ASCII = (1 << bit for bit in range(6))
 _TESTS = {
@@ -48,7 +54,7 @@ def _text(c: Scope, value: Value) -> Value:
         return by_case(c, value, lambda member: _text(c, member))
     value = as_text(c, value)
     if not isinstance(value.type, t.Text):
-        raise Mismatch(f"expected text, found `{value.type}`: write an f-string")
+        raise Mismatch(f"expected text, found `{value.type}`: write an f-string", value.type)
     return value
 
 
@@ -205,7 +211,12 @@ def has(c: Scope, text: Value, part: Value, where: str = "in") -> Value:
 def method(c: Scope, text: Value, name: str, arguments: list[Value]) -> Value:
     text = _text(c, text)
     if all(each.constant is not UNKNOWN for each in (text, *arguments)) and name in (*_CASES, *_SIDES, "join"):
-        return constant(c, getattr(text.constant, name)(*(each.constant for each in arguments)))
+        given = [each.constant for each in arguments]
+        try:
+            check_length(len(text.constant) * len(given[0]) if name == "join" and given else 0)
+            return constant(c, getattr(text.constant, name)(*given))
+        except TypeError as error:
+            raise Mismatch(f"cannot call `{name}`: {error}") from None
     match arguments:
         case [part] if name in ("startswith", "endswith"):
             parts = items_of(c, c.hold(part)) if isinstance(part.type, t.Tuple) else arguments
@@ -223,17 +234,15 @@ def method(c: Scope, text: Value, name: str, arguments: list[Value]) -> Value:
             return _test(c, text, name)
         case [] if name == "isascii":
             return c.pure(operation("{} & {} == 0", t.BOOL, _call(c, "classes", text, t.INT), _NOT_ASCII))
+        case [first, *most] if name in ("rsplit", "split") and first.type == t.NONE:
+            return c.library(name, text, first, *(integer(c, each) for each in most))
         case _ if name in _IN_LIBRARY:
-            return c.library(name, text, *(_argument(c, each) for each in arguments))
+            pairs = itertools.zip_longest(arguments, _IN_LIBRARY[name][: len(arguments)])
+            given = [it if cls is None else (integer if cls is int else _text)(c, it) for it, cls in pairs]
+            return c.library(name, text, *given)
     if name == "encode":
         raise Unsupported(
             "a handler has no `bytes`: write `encode()` only inside `len`, `crc32`, `md5`, `sha1` or `sha256`"
         )
     known = ", ".join(f"`{each}`" for each in ("strip", "lower", "upper", "split", "join", "replace", "startswith"))
     raise Mismatch(f"this call of `{name}` is not supported: text has {known} and similar methods in a handler")
-
-
-def _argument(c: Scope, value: Value) -> Value:
-    if value.type == t.NONE:
-        return value
-    return integer(c, value) if int in (member.python for member in value.type.members) else _text(c, value)

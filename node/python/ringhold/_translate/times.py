@@ -7,11 +7,12 @@ import datetime as dt
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import numbers
-from .code import Mismatch, Value, operation, postfix
+from .code import Mismatch, Value, exception_cause, operation, postfix
 from .scope import Scope
 from .values import MICROSECOND, constant, integer, integer_literal, items_of, number, present
 
-OUT_OF_RANGE = "OverflowError: date value out of range"
+_OUTSIDE = "date value out of range"
+OUT_OF_RANGE = exception_cause(OverflowError, _OUTSIDE)
 _SECOND, _DAY = 10**6, 86_400 * 10**6
 UNITS = {
     "days": _DAY,
@@ -53,9 +54,9 @@ def duration(length: Value) -> Value:
     return postfix("Duration::from_micros({.code})", t.DELTA, length)
 
 
-def _timestamp(c: Scope, since_1970: Value) -> Value:
+def timestamp(c: Scope, since_1970: Value, raised: type = OverflowError) -> Value:
     at = c.hold(since_1970)
-    c.check(f"{at.code} >= {_FIRST} && {at.code} <= {_LAST}", OUT_OF_RANGE)
+    c.require(f"{at.code} >= {_FIRST} && {at.code} <= {_LAST}", raised, _OUTSIDE)
     return from_micros(c, at)
 
 
@@ -75,7 +76,7 @@ def binary(c: Scope, op: str, left: Value, right: Value) -> Value:
     result = numbers.binary(c, op, *(micros(each) if is_time(each) else each for each in (left, right)))
     if a == b and op in ("/", "//"):
         return result
-    return _timestamp(c, result) if (a == t.TIME) != (b == t.TIME) else duration(result)
+    return timestamp(c, result) if (a == t.TIME) != (b == t.TIME) else duration(result)
 
 
 def _whole_days(value: Value) -> Value:
@@ -148,6 +149,7 @@ def _from_float(c: Scope, amount: Value, unit: int) -> Value:
 
 
 def attribute(c: Scope, value: Value, name: str) -> Value:
+    c.use_zone(value.type)
     if name in _CALENDAR and value.type != t.DELTA:
         return _calendar(c, value)[_CALENDAR.index(name)]
     if name not in (known := _ATTRIBUTES[value.type]):
@@ -160,6 +162,7 @@ def attribute(c: Scope, value: Value, name: str) -> Value:
 def method(c: Scope, value: Value, name: str) -> Value:
     if (value.type, name) in ((t.DELTA, "total_seconds"), (t.TIME, "timestamp")):
         return numbers.binary(c, "/", micros(value), constant(c, _SECOND))
+    c.use_zone(value.type)
     if value.type != t.DELTA and name in ("weekday", "isoweekday"):
         return c.pure(operation("{}.weekday() + {}", t.INT, _date(c, value), int(name == "isoweekday")))
     if value.type != t.DELTA and name == "toordinal":

@@ -11,16 +11,18 @@ import datetime as dt
 import decimal
 import enum
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+import re
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
 from .._declare import LATER
 from .._schema import hints
 from .._schema import types as t
-from .._schema.source import Unsupported
+from .._schema.source import TooLarge, Unsupported
 from . import inference, links
 from .code import (
+    BYTES_PER_STEP,
     NOTHING,
     UNKNOWN,
     Code,
@@ -44,6 +46,7 @@ MICROSECOND = dt.timedelta(microseconds=1)
 
 
 def constant(c: Code, value: Any, name: str = "the constant") -> Value:
+    c.module.spend(1 + len(value) // BYTES_PER_STEP if type(value) is str else 1)
     made = replace(_constant(c, value, name), constant=value, is_float=type(value) is float)
     return replace(made, sources=(SOMEWHERE,)) if c.is_object(made.type) else made
 
@@ -72,13 +75,15 @@ def _constant(c: Code, value: Any, name: str) -> Value:
     if cls is dt.datetime:
         if value.tzinfo != dt.UTC:
             raise Unsupported(f"{name} is not in UTC: give it `tzinfo=UTC`, or use `astimezone(UTC)`")
+        if value is not t.EPOCH:
+            c.use_zone(t.TIME)
         return postfix("Timestamp::from_micros({}i64)", t.TIME, (value - t.EPOCH) // MICROSECOND)
     if cls is dt.date:
         return postfix("Date::from_days({}i64)", t.DATE, (value - t.EPOCH.date()).days)
     if cls is tuple:
         return make_tuple([constant(c, item, name) for item in value])
     if cls is list:
-        if len(rows := [id(row) for row in _lists(value)]) > len(set(rows)):
+        if _repeats_list(value, set()):
             raise Unsupported(f"the rows of {name} are one shared list: build it as `[[0] * N for _ in range(M)]`")
         return make_list(c, [constant(c, item, name) for item in value])
     if cls in (set, frozenset, collections.deque):
@@ -114,11 +119,11 @@ def constant_items(c: Code, value: Value) -> list[Value]:
     return [constant(c, each) for each in given]
 
 
-def _lists(value: Any) -> Iterator[Any]:
-    if type(value) is list:
-        yield value
-        for item in value:
-            yield from _lists(item)
+def _repeats_list(value: list[Any], seen: set[int]) -> bool:
+    if id(value) in seen:
+        return True
+    seen.add(id(value))
+    return any(type(item) is list and _repeats_list(item, seen) for item in value)
 
 
 def integer_literal(value: int, of: t.Int) -> Value:
@@ -142,8 +147,15 @@ def _decimal(value: decimal.Decimal) -> Value:
     return postfix("Decimal::from_parts({}).unwrap_or_default()", t.DECIMAL, parts)
 
 
+def check_length(length: int) -> None:
+    """Refuses a constant text, before it is made."""
+    if length > hints.ITEMS_MAX:
+        raise TooLarge(f"this text has more than {hints.ITEMS_MAX:,} characters: write a shorter one")
+
+
 def _text(value: str) -> Value:
-    if "\0" in value or any(0xD800 <= ord(each) < 0xE000 for each in value):
+    check_length(len(value))
+    if re.search("[\0\ud800-\udfff]", value):
         raise Unsupported("text cannot contain NUL or surrogates: remove them")
     return Value(quoted(value), t.Text(max(1, len(value.encode()))), precedence=Precedence.POSTFIX)
 
@@ -344,7 +356,8 @@ def _converted(c: Code, value: Value, want: t.Type) -> Value:
         ):
             if not (isinstance(of, t.List) and isinstance(want, t.List) and of.size != want.size):
                 return _collection(c, value, want)
-    raise Mismatch(f"expected `{want}`, found `{of}`{_advice(value, want)}")
+    wants_text = any(member.python is str for member in want.members)
+    raise Mismatch(f"expected `{want}`, found `{of}`{_advice(value, want)}", *[of] * wants_text)
 
 
 def _maxlen(of: t.Type) -> int | None:
@@ -409,7 +422,7 @@ def _advice(value: Value, want: t.Type) -> str:
     if want.python is int and value.type in (t.FLOAT, t.BOOL, t.DECIMAL):
         return ": write `int(…)`, or declare the other type"
     if value.type == t.NONE:
-        return f": allow `{want} | None`. Note that a sent message gives no reply"
+        return f": allow `{want} | None`"
     if want.python is value.type.python is collections.deque:
         return ": declare the `maxlen` in the class, as in `recent: deque[int] = deque(maxlen=10)`"
     if value.type == t.HOLE:

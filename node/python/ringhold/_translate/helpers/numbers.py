@@ -52,16 +52,27 @@ pub fn py_scaled(x: f64, scale: f64) -> Option<f64> {
 }
 
 pub fn py_round_to(x: f64, digits: i64) -> Option<f64> {
-    if digits < 0 || digits > 22 {
-        return None;
-    }
+    let size = x.abs();
     let mut scale = 1.0f64;
-    for _ in 0..digits {
+    for _ in 0..digits.unsigned_abs().min(300) {
         scale *= 10.0;
     }
-    if !x.is_finite() || x.abs() * scale >= 18014398509481984.0 {
+    if !x.is_finite() || digits > 323 || (digits >= 0 && (x == x.trunc() || size * scale >= 18014398509481984.0)) {
         return Some(x);
     }
-    Some(py_copysign(py_scaled(x.abs(), scale)? / scale, x))
+    if digits < -308 || (digits < 0 && size < 0.4 * scale) {
+        return Some(py_copysign(0.0, x));
+    }
+    // No larger power of ten is exact.
+    if digits.unsigned_abs() > 22 {
+        return None;
+    }
+    if digits >= 0 {
+        return Some(py_copysign(py_scaled(size, scale)? / scale, x));
+    }
+    // The remainders and `scale - rest` are exact, so the result is rounded only once.
+    let rest = size % scale;
+    let is_up = 2.0 * rest > scale || (2.0 * rest == scale && size % (2.0 * scale) > scale);
+    Some(py_copysign(if is_up { size + (scale - rest) } else { size - rest }, x))
 }
 """
