@@ -43,10 +43,11 @@ OVERFLOW = "OverflowError: the number does not fit into 64 bits"
 INEXACT = "OverflowError: the integer is beyond 2**53"
 MIXED = "this number may be an `int` or a `float`, which are stored alike: test its value instead"
 MICROSECOND = dt.timedelta(microseconds=1)
+_CONSTANTS_PER_STEP = 4
 
 
 def constant(c: Code, value: Any, name: str = "the constant") -> Value:
-    c.module.spend(1 + len(value) // BYTES_PER_STEP if type(value) is str else 1)
+    c.module.spend(1 / _CONSTANTS_PER_STEP + (len(value) / BYTES_PER_STEP if type(value) is str else 0))
     made = replace(_constant(c, value, name), constant=value, is_float=type(value) is float)
     return replace(made, sources=(SOMEWHERE,)) if c.is_object(made.type) else made
 
