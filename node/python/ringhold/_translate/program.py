@@ -35,7 +35,7 @@ _LINTS = "#[allow(warnings, clippy::all)]"
 _QUOTED_MAX = 100
 _PASSES_MAX = 100
 STEPS_MAX = 100_000
-"""The work for one class, in all its passes. A step is a node of a syntax tree, a line, or a few items of a constant."""
+"""The work for one class, in all its passes. A step is an expression, a line, or a few items of a constant."""
 _PARTS_PER_STEP = 8
 SOURCE_BYTES_MAX = 256 << 10
 # The exceptions for the faults that have no text in the source.
