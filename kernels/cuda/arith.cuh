@@ -1,4 +1,5 @@
 // Arithmetic that gives the same bits on every device: integers wrap, shifts mask, floats are IEEE and never contracted.
+// Generated code tests an operation with its `overflowing_` function first, unless the handler asks for wrapping.
 // `kernels/actor/src/handler/arith.rs` and the methods of Rust's numbers do the same for the other target. The differential tests compare the
 // two.
 //
@@ -120,24 +121,33 @@ template <class T> RH_FN bool outside(T index, u32 length) {
     return (u64)index >= length;
 }
 
+// ---- Overflows. Each `overflowing_` function returns whether the exact result is outside the type.
+
+template <class T> RH_FN bool overflowing_add(T a, T b) {
+    const T sum = add(a, b);
+    // The operands have the same sign, and the sum has the other.
+    if constexpr (Int<T>::is_signed) return ((a ^ sum) & (b ^ sum)) < 0;
+    return sum < a;
+}
+template <class T> RH_FN bool overflowing_sub(T a, T b) {
+    if constexpr (Int<T>::is_signed) return ((a ^ b) & (a ^ sub(a, b))) < 0;
+    return a < b;
+}
+// These three are for signed integers only.
+template <class T> RH_FN bool overflowing_neg(T a) { return a == Int<T>::min; }
+template <class T> RH_FN bool overflowing_abs(T a) { return a == Int<T>::min; }
+template <class T> RH_FN bool overflowing_div(T a, T b) { return a == Int<T>::min && b == -1; }
+template <class T, class Count> RH_FN bool overflowing_shift(T, Count count) { return outside(count, Int<T>::bits); }
+
 template <class T> RH_FN T saturating_add(T a, T b) {
-    T sum = add(a, b);
-    if constexpr (Int<T>::is_signed) {
-        // Overflow: the operands have the same sign, and the sum has the other.
-        if (((a ^ sum) & (b ^ sum)) < 0) return a < 0 ? Int<T>::min : Int<T>::max;
-        return sum;
-    } else {
-        return sum < a ? Int<T>::max : sum;
-    }
+    if (!overflowing_add(a, b)) return add(a, b);
+    if constexpr (Int<T>::is_signed) return a < 0 ? Int<T>::min : Int<T>::max;
+    return Int<T>::max;
 }
 template <class T> RH_FN T saturating_sub(T a, T b) {
-    T difference = sub(a, b);
-    if constexpr (Int<T>::is_signed) {
-        if (((a ^ b) & (a ^ difference)) < 0) return a < 0 ? Int<T>::min : Int<T>::max;
-        return difference;
-    } else {
-        return a < b ? (T)0 : difference;
-    }
+    if (!overflowing_sub(a, b)) return sub(a, b);
+    if constexpr (Int<T>::is_signed) return a < 0 ? Int<T>::min : Int<T>::max;
+    return 0;
 }
 RH_FN u64 mul_high(u64 a, u64 b) {
 #ifdef __CUDACC__
@@ -153,7 +163,6 @@ RH_FN i64 mul_high(i64 a, i64 b) {
     return (i64)(((__int128)a * b) >> 64);
 #endif
 }
-// Returns whether the product overflows.
 template <class T> RH_FN bool overflowing_mul(T a, T b) {
     if constexpr (Int<T>::bits < 64) {
         if constexpr (!Int<T>::is_signed) return (u64)a * (u64)b > Int<T>::max;
@@ -191,6 +200,20 @@ template <class T> RH_FN T pow(T base, u32 exponent) {
         exponent >>= 1;
     }
     return result;
+}
+
+template <class T> RH_FN bool overflowing_pow(T base, u32 exponent) {
+    T result = 1;
+    for (; exponent != 0; exponent >>= 1) {
+        if (exponent & 1u) {
+            if (overflowing_mul(result, base)) return true;
+            result = mul(result, base);
+        }
+        // The last square is no factor of the result.
+        if (exponent > 1 && overflowing_mul(base, base)) return true;
+        base = mul(base, base);
+    }
+    return false;
 }
 
 template <class T> RH_FN T rotate_left(T a, u32 count) {

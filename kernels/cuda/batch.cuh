@@ -23,7 +23,7 @@ RH_OUTLINE u32 first_creator(u32 from, u32 to) {
     for (u32 at = from; at < to; at++) {
         const u32 place = worker_shared.meta[at] & 0xffffu;
         const Header& header = staged.place[place].header;
-        const bool runs = (header.kind == tell || header.kind == ask) && header.reason != overloaded && header.reason != actor_stopped;
+        const bool runs = (header.kind == tell || header.kind == ask) && reason_of(header) != overloaded && header.reason != actor_stopped;
         if (runs && !has_timer(place, type_index)) return at;
     }
     return to;

@@ -68,7 +68,7 @@ RH_FN void check_context(C& context, const C& seen, const M* message = nullptr, 
 
 // The maximum sizes of a `Loop` and its `Partial`. The front end of the macro has the same numbers.
 static constexpr u32 loop_bytes_max = 512;
-static constexpr u32 partial_bytes_max = 64;
+static constexpr u32 partial_bytes_max = 128;
 
 template <class Loop>
 struct FitsThreads {

@@ -159,7 +159,8 @@ struct RunContext {
         static_assert(len <= payload_bytes_max, "an event is larger than the slots of the device allow");
         outputs++;
         const ActorId to = make_id(answers_type, key_with_type(Memory::shard_of(header.to_key), 0));
-        Message* message = worker.send(to_away, tell, (Reason)0, to, self(), len, 0);
+        const Reason form = (Reason)(dice.number >> form_in_handled << form_in_reason);
+        Message* message = worker.send(to_away, tell, form, to, self(), len, 0);
         if (message == nullptr) return;
         store(message->payload(), value);
         if constexpr (N > 0) {

@@ -20,6 +20,12 @@ struct Header {
     u64 from_key;
     u64 hlc;
 };
+
+// Whether an untyped key is a number (1) or a name (2): `kernels/actor/src/id/form.rs`. A tell, an ask and a dead letter have that
+// *form* in their reason, and an actor in its count of handled messages.
+static constexpr u32 form_in_reason = 5;
+RH_FN u32 form_of(const Header& header) { return (u32)header.reason >> form_in_reason & 3u; }
+RH_FN u32 reason_of(const Header& header) { return (u32)header.reason & ~(3u << form_in_reason); }
 static_assert(sizeof(Header) == 40 && alignof(Header) == 8, "layout of Header");
 static_assert(RH_OFFSET(Header, len) == 4 && RH_OFFSET(Header, to_key) == 8 && RH_OFFSET(Header, to_type) == 16 &&
                   RH_OFFSET(Header, from_key) == 24 && RH_OFFSET(Header, hlc) == 32,

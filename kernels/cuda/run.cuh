@@ -105,7 +105,7 @@ RH_OUTLINE bool admit(Running& running, u32 type_index, u32 at, u32 to) {
         return false;
     }
     // Such a message creates nothing. An actor that has handled no message was created for a later one.
-    if (header.reason == overloaded && (running.actor() == nullptr || running.slot->handled == 0)) return refuse(overloaded);
+    if (reason_of(header) == overloaded && (running.actor() == nullptr || running.slot->handled == 0)) return refuse(overloaded);
     if (shared.careful_until_ns != 0) say_hand(worker.memory, worker.number, hand);
     // In a run with an inspect, the first thread creates the actor when it reaches a message that needs it.
     if (running.slot == nullptr && thread_index() == 0) {
@@ -113,6 +113,9 @@ RH_OUTLINE bool admit(Running& running, u32 type_index, u32 at, u32 to) {
     }
     if (running.slot == nullptr) return refuse(worker.is_over_quota(header.to_type, type_index) ? over_quota : device_out_of_memory);
     if (running.gone) begin_anew(running);
+    const u64 forms = running.slot->handled | (u64)form_of(header) << form_in_handled;
+    if (forms >> form_in_handled == 3) return refuse(key_collision);
+    running.slot->handled = forms;
     return true;
 }
 

@@ -8,7 +8,7 @@ namespace rh {
 // Hashes a message without its stamp, with FNV-1a like `hash_of` of `suspects.rs`. Returns 0 only for a tell that was set aside
 // and is being resent: see `Header::is_sent_again` of `message.rs`.
 RH_FN u64 hash_of(const Message& message) {
-    if (message.header.kind == tell && message.header.reason == poison) return 0;
+    if (message.header.kind == tell && reason_of(message.header) == poison) return 0;
     u64 hash = 0xcbf29ce484222325ull;
     const auto add = [&](u8 byte) { hash = (hash ^ byte) * 0x100000001b3ull; };
     for (u32 i = 0; i < 8; i++) add((u8)(message.header.from_key >> 8 * i));

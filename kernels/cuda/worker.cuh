@@ -408,7 +408,8 @@ struct Worker {
             Message* report = worker.send(to_away, error, reason, make_id(0, 0), receiver, 5, 0);
             if (report != nullptr) put<u64>(report->payload(), (u64)check_of_fault(fault) << 32 | line_of_fault(fault));
         }
-        Message* letter = worker.send(to_away, dead_letter, reason, receiver, make_id(header.from_type, header.from_key), header.len, 0);
+        const Reason with_form = (Reason)((u32)reason | form_of(header) << form_in_reason);
+        Message* letter = worker.send(to_away, dead_letter, with_form, receiver, make_id(header.from_type, header.from_key), header.len, 0);
         if (letter == nullptr) return;
         letter->header.hlc = header.hlc;
         for (u32 i = 10; i < 10 + (header.len + 7u) / 8u * 2u; i++) letter->word[i] = message.word[i];

@@ -22,6 +22,8 @@
 //! | 6 | `Cut` | epoch u64, ring pair u32, zero u32, ingress u64, egress u64, hlc u64: the last record from a ring pair |
 //! | 7 to 19 | | defined by the node |
 //!
+//! The top two bits of `handled` are the [form](ringhold_actor::id::Form) of the actor's key.
+//!
 //! A message is its header, with `lap` zero, and `header.len` bytes of payload. `Actor` and `Removed` may be incremental: they then
 //! hold only the changes since an earlier checkpoint, the *base*. So may timers, deferred asks and the records of clients, if
 //! the node's records say so. Everything else is complete in every checkpoint.

@@ -66,8 +66,8 @@ mod webhook;
 #[doc(hidden)]
 pub use ringhold_client::rt;
 pub use ringhold_client::{
-    ActorId, AsKey, Date, Decimal, Duration, FullKey, Key, KeyType, Map, Registry, Ring, Set, Text, Timestamp, Uuid,
-    actor, client, shared,
+    ActorId, AsKey, Date, Decimal, Duration, FullKey, Key, KeyType, Map, Registry, Ring, Set, Text, Timestamp,
+    UntypedKey, Uuid, actor, client, shared,
 };
 pub use ringhold_node::runtime::logs;
 pub use ringhold_node::{config, node, shipped};

@@ -48,7 +48,7 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, AsKey, FullKey};
 use ringhold_actor::message::Kind;
 use ringhold_actor::plain::{Plain, write_initial};
-use ringhold_actor::rt::is_cancelled;
+use ringhold_actor::timer::is_cancelled;
 use ringhold_actor::trial::{self, Delivery, Outcome, Sent};
 
 /// When a test begins: 2026-01-01, in microseconds since the Unix epoch. As on a node, a time is never 0.

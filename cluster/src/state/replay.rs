@@ -5,8 +5,10 @@
 //!
 //! After an upgrade, [`State::version`] stays old until the last member has been admitted again or removed.
 
+use ringhold_actor::edition;
+
 use super::stored::old_loss;
-use super::{Command, Member, Refused, State};
+use super::{Command, Member, Refused, State, sha256_of, source_id};
 
 /// A member may take over the address of another member, which has moved or is gone.
 pub(super) const ADDRESSES_PASS_ON: u16 = 2;
@@ -24,8 +26,19 @@ const IDEMPOTENCY: u16 = 5;
 pub(super) const DEPLOYS: u16 = 6;
 /// The list of consumers takes its version from the clock.
 pub(super) const DATED_CONSUMERS: u16 = 7;
+/// A text that an earlier version has stored gets a note on its arithmetic, which changes its hash.
+const NOTED_TEXTS: u16 = 7;
 
 impl State {
+    /// Returns the [`State::deployed_id`] as the release of this member computes it.
+    pub(super) fn deployed_id_for(&self, member: &Member) -> Option<String> {
+        if member.versions.1 >= NOTED_TEXTS {
+            return self.deployed_id();
+        }
+        let source = self.source(self.deployed_revision()?)?;
+        Some(source_id(&sha256_of(edition::without_note(&source.text)), &source.lineage))
+    }
+
     /// Returns whether the rules of this version apply.
     pub(super) fn has_reached(&self, version: u16) -> bool {
         self.version() >= Some(version)
@@ -49,12 +62,15 @@ impl State {
     }
 }
 
-/// Translates the command with which versions up to 6 recorded a loss.
-pub(super) fn present_form(command: Command) -> Command {
-    match &command {
-        Command::UseToken { serial, .. } => old_loss(serial).map_or(command, Command::AcceptLoss),
-        _ => command,
+/// Translates the commands with which versions up to 6 recorded a loss or a source text.
+pub(super) fn present_form(mut command: Command) -> Command {
+    match &mut command {
+        Command::UseToken { serial, .. } => return old_loss(serial).map_or(command, Command::AcceptLoss),
+        Command::RunProgram { revision, .. } => revision.keep_meaning(),
+        Command::Activate(activation) => activation.revision.keep_meaning(),
+        _ => {}
     }
+    command
 }
 
 /// Returns the first version that accepts a command, or `None` if every version does.

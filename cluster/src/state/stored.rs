@@ -10,6 +10,7 @@ use ringhold_wire::wire::admin::TokenRecord;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::program::keep_meaning;
 use super::{
     AcceptedLoss, Cluster, Device, DeviceNumber, Member, NodeNumber, Quota, Rebalance, Settings, Shard, State,
     SwitchStep, Tenant, VERSION, VERSION_MIN, placement,
@@ -220,7 +221,11 @@ fn convert_numbered(state: &mut State, kind: u8, number: u64, content: &[u8], va
     let steps = [SwitchStep::Serving, SwitchStep::Holding, SwitchStep::Stopped, SwitchStep::Dead];
     match kind {
         48 => _ = program.revisions.insert(short(number)?, (decoded(content)?, Default::default())),
-        49 => program.revisions.get_mut(&short(number)?)?.1 = content.to_vec().into(),
+        49 => {
+            let (revision, text) = program.revisions.get_mut(&short(number)?)?;
+            *text = content.to_vec().into();
+            keep_meaning(revision, text);
+        }
         50 => _ = program.schemas.insert(number, (short(value)?, content.to_vec().into())),
         51 => _ = program.runs.insert(short(number)?, short(value)?),
         52 => program.deployed = Some((short(number)?, decoded(content)?)),

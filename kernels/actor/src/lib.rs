@@ -10,6 +10,8 @@
 // The code that `#[actor]` generates refers to this crate as `ringhold`.
 extern crate self as ringhold;
 
+#[doc(hidden)]
+pub mod edition;
 mod handler;
 pub mod id;
 pub mod message;
@@ -49,7 +51,7 @@ pub mod rt {
     pub use crate::plain::{Plain, write_initial, write_zeros};
     pub use crate::text::Text;
     pub use crate::time::{Date, Duration, Timestamp};
-    pub use crate::timer::{Timer, is_cancelled};
+    pub use crate::timer::Timer;
     pub use crate::uuid::Uuid;
-    pub use crate::{arith, schema};
+    pub use crate::{arith, schema, timer};
 }

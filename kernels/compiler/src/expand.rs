@@ -4,6 +4,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 
 use crate::front::{self, Refusal, shared};
+use crate::overflow::Arithmetic;
 use crate::{ir, native};
 
 /// Expands `#[ringhold::actor(attribute)]` on the module `item`.
@@ -34,7 +35,7 @@ fn continue_actor(attribute: TokenStream, item: TokenStream, known: TokenStream,
     if !wanted.is_empty() {
         return shared::ask(&attribute, &item, &known, wanted);
     }
-    match front::compile(attribute, item.clone(), shared::used(known)) {
+    match front::compile(attribute, item.clone(), shared::used(known), Arithmetic::Strict) {
         Ok(module) => native::emit(&module),
         Err(refusal) => report(&item, refusal, native::emit),
     }

@@ -61,6 +61,7 @@ pub fn number_checks(module: &mut Module) {
 /// Returns whether an operation can fault once its operands are known. This does not cover indexes and calls.
 pub fn checks_operands(expr: &Expr) -> bool {
     match &expr.kind {
+        _ if expr.is_strict => true,
         ExprKind::Binary(BinOp::Div | BinOp::Rem, _, divisor)
         | ExprKind::AssignOp(BinOp::Div | BinOp::Rem, _, divisor) => {
             matches!(divisor.ty, Ty::Int(_)) && !known_divisor(divisor)

@@ -363,6 +363,16 @@ pub struct Expr {
     pub ty: Ty,
     pub span: Span,
     pub kind: ExprKind,
+    /// Whether this integer operation faults if its result does not fit, or its shift count is outside the type's width. Otherwise it
+    /// wraps. Only operators, `Pow`, `Abs`, `DivEuclid` and `RemEuclid` can be strict, and only if [they may overflow](crate::overflow).
+    pub is_strict: bool,
+}
+
+impl Expr {
+    /// Creates an expression that is not strict.
+    pub fn new(ty: Ty, span: Span, kind: ExprKind) -> Expr {
+        Expr { ty, span, kind, is_strict: false }
+    }
 }
 
 pub enum ExprKind {
@@ -406,7 +416,7 @@ pub enum ExprKind {
     Borrow(Place, bool),
     /// `&value` and `&mut value`, as an argument: the value lives as long as the call.
     BorrowTemporary(Box<Expr>, bool),
-    /// `-x` wraps; `!x` for bool and integers.
+    /// `-x`; `!x` for bool and integers.
     Unary(UnOp, Box<Expr>),
     Binary(BinOp, Box<Expr>, Box<Expr>),
     /// `&&` and `||`.
@@ -604,7 +614,7 @@ pub enum UnOp {
 /// Both operands have the same type, except for shifts, whose right operand may have any integer type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BinOp {
-    /// Wrapping for integers, as all integer arithmetic.
+    /// Integers wrap here and below, unless the expression [is strict](Expr::is_strict).
     Add,
     Sub,
     Mul,
@@ -645,7 +655,7 @@ pub enum Builtin {
     SaturatingMul,
     /// -> bool: whether the product does not fit.
     OverflowingMul,
-    /// (self, u32): wraps.
+    /// (self, u32)
     Pow,
     /// (self, u32): the count is taken modulo the width.
     RotateLeft,

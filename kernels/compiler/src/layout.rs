@@ -173,3 +173,8 @@ fn enum_layout(module: &impl Types, id: usize) -> Layout {
     let align = payload.align.max(TAG_BYTES);
     Layout { size: (payload_offset(module, id) + payload.size).next_multiple_of(align), align }
 }
+
+/// Returns whether some message of an actor can contain a timer.
+pub fn messages_have_timers(module: &Module) -> bool {
+    holds(module, &Ty::Enum(module.message), &|ty| *ty == Ty::Timer)
+}

@@ -15,7 +15,9 @@
 //!             state.count += amount;
 //!         }
 //!     }";
-//! let compile = |source: &str| front::compile(Default::default(), source.parse().unwrap(), Vec::new());
+//! use ringhold_compiler::overflow::Arithmetic;
+//!
+//! let compile = |source: &str| front::compile(Default::default(), source.parse().unwrap(), Vec::new(), Arithmetic::Strict);
 //!
 //! let module = compile(source).map_err(|(errors, _)| errors)?;
 //! assert_eq!(module.name, "counter");
@@ -40,6 +42,7 @@ pub mod large;
 #[doc(hidden)]
 pub mod layout;
 pub mod native;
+pub mod overflow;
 #[doc(hidden)]
 pub mod undo;
 #[doc(hidden)]

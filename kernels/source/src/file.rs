@@ -5,6 +5,7 @@ use quote::ToTokens;
 use ringhold_compiler::front::{self, Used};
 use ringhold_compiler::ir::Module;
 use ringhold_compiler::large;
+use ringhold_compiler::overflow::Arithmetic;
 use syn::spanned::Spanned;
 use syn::visit::Visit;
 use syn::{Attribute, Item, ItemMod, Meta, Path};
@@ -47,7 +48,7 @@ struct Marked {
     tokens: TokenStream,
 }
 
-pub fn compile(tokens: TokenStream, problems: &mut Problems) -> File {
+pub fn compile(tokens: TokenStream, arithmetic: Arithmetic, problems: &mut Problems) -> File {
     let mut file = File::default();
     // An unexpected end of the file has no token.
     problems.item = tokens.clone().into_iter().last().map(|last| last.span());
@@ -80,7 +81,7 @@ pub fn compile(tokens: TokenStream, problems: &mut Problems) -> File {
     }
     for module in marked.iter().filter(|module| module.is_actor) {
         problems.item = Some(module.name.span());
-        let actor = compile_actor(module, &marked, &file.shared, problems);
+        let actor = compile_actor(module, &marked, &file.shared, arithmetic, problems);
         file.actors.extend(actor);
     }
     file
@@ -99,7 +100,13 @@ pub fn renamed_causes(text: &str) -> Vec<(String, String)> {
     found.map(|(from, to)| (from.into(), ringhold_compiler::faults::as_cause(to))).collect()
 }
 
-fn compile_actor(module: &Marked, all: &[Marked], shared: &[Module], problems: &mut Problems) -> Option<Module> {
+fn compile_actor(
+    module: &Marked,
+    all: &[Marked],
+    shared: &[Module],
+    arithmetic: Arithmetic,
+    problems: &mut Problems,
+) -> Option<Module> {
     let mut used = Vec::new();
     for path in front::wanted(&module.tokens) {
         let found = resolve(&path, all, problems)?;
@@ -109,7 +116,7 @@ fn compile_actor(module: &Marked, all: &[Marked], shared: &[Module], problems: &
         }
         used.push(Used { path, module: (!found.is_actor).then(|| found.tokens.clone()) });
     }
-    let compiled = front::compile(module.arguments.clone(), module.tokens.clone(), used);
+    let compiled = front::compile(module.arguments.clone(), module.tokens.clone(), used, arithmetic);
     let actor = compiled.map_err(|(errors, _)| problems.extend(errors)).ok()?;
     for foreign in &actor.foreign {
         if resolve(&foreign.path, all, problems).is_some_and(|found| !found.is_actor) {

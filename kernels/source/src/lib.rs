@@ -57,6 +57,8 @@ pub use problem::{Problem, Refusal};
 pub use program::{Program, RegisterError};
 
 use problem::Problems;
+use ringhold_actor::edition;
+use ringhold_compiler::overflow::Arithmetic;
 
 /// The parser and the front end are recursive. Only the pages that they touch take memory.
 pub const STACK_BYTES: usize = 512 << 20;
@@ -104,9 +106,10 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 
 /// Returns a valid file, its types, and the collector for later problems.
 fn checked(text: &str) -> Result<(file::File, Vec<Declared>, Problems), Refusal> {
-    let tokens = limits::tokens(text)?;
+    let tokens = limits::tokens(edition::without_note(text))?;
     let mut problems = Problems::new(&tokens);
-    let mut file = file::compile(tokens, &mut problems);
+    let arithmetic = if edition::wraps(text) { Arithmetic::Wrapping } else { Arithmetic::Strict };
+    let mut file = file::compile(tokens, arithmetic, &mut problems);
     let origins = file::origins(text);
     let renamed_causes = file::renamed_causes(text);
     for actor in &mut file.actors {

@@ -76,7 +76,7 @@ impl User<'_> {
 
     fn part(&mut self, part: Part) {
         match part {
-            Part::Expr(Expr { ty, span, kind }) => {
+            Part::Expr(Expr { ty, span, kind, .. }) => {
                 self.ty(ty, *span);
                 match kind {
                     ExprKind::Struct { id, fields } => {

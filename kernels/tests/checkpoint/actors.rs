@@ -189,7 +189,7 @@ pub mod tile {
         let from = ctx.id().key();
         ctx.send(listener::id(7 + from % 2), listener::Message::Note { from: from as u32, number: state.coats });
         state.coats += 1;
-        state.digest = state.digest * 31 + colour / ((from + colour) % 29);
+        state.digest = state.digest.wrapping_mul(31).wrapping_add(colour / ((from + colour) % 29));
     }
 }
 
@@ -316,7 +316,7 @@ pub mod gambler {
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         let Message::Bet { left } = message;
-        state.digest = state.digest * 31 + ctx.random();
+        state.digest = state.digest.wrapping_mul(31).wrapping_add(ctx.random());
         if left > 0 {
             ctx.send(ctx.id(), Message::Bet { left: left - 1 });
         }

@@ -91,3 +91,72 @@ fn a_cancelled_timer_creates_no_actor() {
     let expected: Vec<_> = (0..40u64).map(|key| bench.ask(lease::id(key), lease::Message::Draw).unwrap()).collect();
     assert_eq!(drawn, vec![expected; ENGINES.len()]);
 }
+
+#[ringhold::actor]
+pub mod alarm {
+    pub struct State {
+        pub ringing: Timer,
+        pub divisor: u32,
+        pub rung: u32,
+    }
+
+    pub enum Message {
+        Start,
+        Ring { timer: Timer },
+        Repair,
+        Read,
+    }
+
+    pub enum Reply {
+        Is { set: bool, rung: u32 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Start => {
+                state.ringing = ctx.timer();
+                ctx.send(ctx.id(), Message::Ring { timer: state.ringing });
+            }
+            Message::Ring { .. } => state.rung += state.ringing.is_set() as u32 / state.divisor,
+            Message::Repair => state.divisor = 1,
+            Message::Read => {}
+        }
+        ctx.reply(Reply::Is { set: state.ringing.is_set(), rung: state.rung });
+    }
+}
+
+#[test]
+fn a_timer_whose_handler_faulted_is_not_set_until_its_letter_is_retried() {
+    for engine in ENGINES {
+        let mut registry = Registry::new();
+        registry.register::<alarm::Actor>().unwrap();
+        let mut bench = Bench::of(engine, small(2), registry, &Owners::all_here(2));
+        let is = |set, rung| Ok(alarm::Reply::Is { set, rung });
+        let start = |bench: &mut Bench, key: u64| {
+            bench.answers.clear();
+            bench.push(Kind::Tell, alarm::id(key), 0, alarm::Message::Start);
+            bench.run_until_quiet();
+            while bench.collect() > 0 {}
+            bench.answers.iter().find(|(header, _)| header.is(Kind::DeadLetter)).map(|(_, letter)| letter.clone())
+        };
+        let retry = |bench: &mut Bench, key: u64, letter: &[u8]| {
+            bench.push_bytes(Header::new(Kind::Tell, alarm::id(key), alarm::id(key), letter.len(), Hlc(0)), letter);
+            bench.run_until_quiet();
+            while bench.collect() > 0 {}
+        };
+
+        let letter = start(&mut bench, 1).unwrap();
+        assert_eq!(bench.ask(alarm::id(1u64), alarm::Message::Read), is(false, 0), "{engine:?}");
+        retry(&mut bench, 1, &letter);
+        assert_eq!(bench.ask(alarm::id(1u64), alarm::Message::Repair), is(false, 0), "{engine:?}: it faults again");
+        retry(&mut bench, 1, &letter);
+        assert_eq!(bench.ask(alarm::id(1u64), alarm::Message::Read), is(true, 1), "{engine:?}");
+
+        // A newer timer cancels the failed one.
+        let letter = start(&mut bench, 2).unwrap();
+        bench.ask(alarm::id(2u64), alarm::Message::Repair).unwrap();
+        assert_eq!(start(&mut bench, 2), None);
+        retry(&mut bench, 2, &letter);
+        assert_eq!(bench.ask(alarm::id(2u64), alarm::Message::Read), is(true, 1), "{engine:?}");
+    }
+}

@@ -152,7 +152,7 @@ pub mod bulky {
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         if let Message::Add { words } = message {
             for i in 0..12 {
-                state.digest = state.digest * 31 + words[i];
+                state.digest = state.digest.wrapping_mul(31).wrapping_add(words[i]);
             }
         }
         ctx.reply(Reply::Digest { digest: state.digest });

@@ -32,6 +32,7 @@ mod askers;
 mod cancelled;
 mod defaults;
 mod events;
+mod forms;
 mod full;
 mod hosts;
 mod keys;
@@ -144,13 +145,14 @@ pub mod mixer {
         match message {
             Message::Fill { seed } => {
                 for i in ctx.threads(0..CELLS) {
-                    state.cells[i] = (seed ^ i) * 0x9e37_79b9 + ctx.id().key() as u32;
+                    state.cells[i] = (seed ^ i).wrapping_mul(0x9e37_79b9).wrapping_add(ctx.id().key() as u32);
                 }
             }
             Message::Mix { rounds } => {
                 for round in 0..rounds {
                     for i in ctx.threads(0..CELLS) {
-                        state.next[i] = state.cells[(i + round + 1) % CELLS].rotate_left(5) + state.cells[i];
+                        state.next[i] =
+                            state.cells[(i + round + 1) % CELLS].rotate_left(5).wrapping_add(state.cells[i]);
                     }
                     for i in ctx.threads(0..CELLS) {
                         state.cells[i] = state.next[i];
@@ -180,7 +182,7 @@ pub mod mixer {
             least = least.min(state.cells[i]);
             most = most.max(state.cells[i]);
             odd += state.cells[i] & 1;
-            mask ^= state.cells[i] + i;
+            mask ^= state.cells[i].wrapping_add(i);
             any |= state.cells[i] == 7;
         }
         ctx.reply(Reply::Cells { sum, least, most, odd, mask, any });
@@ -216,7 +218,7 @@ pub mod wall {
         match message {
             Message::Paint { seed } => {
                 for i in ctx.threads(0..BRICKS) {
-                    state.bricks[i] = (state.bricks[i] + seed ^ i) * 0x9e37_79b9;
+                    state.bricks[i] = (state.bricks[i].wrapping_add(seed) ^ i).wrapping_mul(0x9e37_79b9);
                 }
             }
             Message::Crack { at } => {

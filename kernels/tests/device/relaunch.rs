@@ -35,7 +35,7 @@ pub mod grinder {
         match message {
             Message::Grind { number, rounds, left } => {
                 for _round in 0..rounds {
-                    state.dust = (state.dust ^ state.dust >> 15) * 0x2c1b_3c6d + 1;
+                    state.dust = (state.dust ^ state.dust >> 15).wrapping_mul(0x2c1b_3c6d).wrapping_add(1);
                 }
                 state.out_of_order += (number != state.next) as u32;
                 state.next = number + 1;

@@ -32,7 +32,7 @@ pub mod plant {
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
             Message::Grow { wilting } => {
-                state.digest = (state.digest * 31) ^ ctx.random();
+                state.digest = state.digest.wrapping_mul(31) ^ ctx.random();
                 ctx.send_after(
                     state.digest % 2,
                     tally::id(state.digest % 5),

@@ -15,7 +15,7 @@ pub mod client;
 
 pub use ringhold_actor::collections::{Map, Ring, Set};
 pub use ringhold_actor::decimal::Decimal;
-pub use ringhold_actor::id::{ActorId, AsKey, FullKey, Key, KeyType};
+pub use ringhold_actor::id::{ActorId, AsKey, Form, FullKey, Key, KeyType, Recipient, UntypedKey};
 pub use ringhold_actor::registry::Registry;
 #[doc(hidden)]
 pub use ringhold_actor::rt;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use ringhold_actor::id::{ActorId, FullKey, Key};
+use ringhold_actor::id::{FullKey, Key};
 use ringhold_actor::json::{TypeNames, from_bytes};
 use ringhold_client::client::dynamic::{self, parse_key, parse_message};
 use ringhold_client::client::{self, AskError, Client, Code};
@@ -71,7 +71,7 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str, typed: 
     let found = session.find(type_name)?;
     let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
     let payload = session.encode(found, &key, &parse_message(&text)?)?;
-    let to = ActorId::new(found.type_id, key.key);
+    let to = key.recipient(found.type_id);
     let answer = match idempotency::sender(&request, &session.client, limit)? {
         Some(sender) => sender.ask_raw(to, &payload).await,
         None => session.client.ask_raw(to, &payload, limit).await,
@@ -86,7 +86,7 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str, typed:
     let found = session.find(type_name)?;
     let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
     let payload = session.encode(found, &key, &parse_message(&text)?)?;
-    let (client, to) = (&session.client, ActorId::new(found.type_id, key.key));
+    let (client, to) = (&session.client, key.recipient(found.type_id));
     match idempotency::sender(&request, client, limit)? {
         Some(sender) => sender.tell_raw(to, &payload).await.map_err(|error| named(error, found, &key))?,
         None => flushed(client, &[key.key], limit, async { Ok(client.tell_raw(to, &payload).await?) }).await?,

@@ -1,6 +1,6 @@
 //! Many messages to the actors of one type, as JSON lines or as a JSON array. All are checked before any is sent.
 
-use ringhold_actor::id::{ActorId, FullKey, Key, TypeId};
+use ringhold_actor::id::{FullKey, Key, Recipient, TypeId};
 use ringhold_actor::json::parse;
 use ringhold_actor::message::Kind as MessageKind;
 use ringhold_client::client::dynamic::{Session, key_from_json};
@@ -175,8 +175,8 @@ impl Messages for Batch {
         self.keys.len()
     }
 
-    fn to(&self, row: usize) -> (ActorId, usize) {
-        (ActorId::new(self.type_id, self.keys[row].0.key), self.payload_bytes)
+    fn to(&self, row: usize) -> (Recipient, usize) {
+        (self.keys[row].0.recipient(self.type_id), self.payload_bytes)
     }
 
     fn write(&self, row: usize, payload: &mut [u8]) {

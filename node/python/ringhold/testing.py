@@ -22,6 +22,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, Generic, cast
 
+from . import _alignment
 from ._actors import A, Key, Message, Method, P, R, forwarder
 from ._clocks import stopped_clocks
 from ._codec import advising_text_keys, bound, find_message
@@ -149,8 +150,14 @@ class Actors(Generic[A]):
 
     def tell_many(self, keys: Iterable[Key], message: Message | Method, /, **fields: Any) -> None:
         """Sends a message for each key. A field is a column, unless its parameter takes it as one value."""
-        keys, types = list(keys), dict(find_message(self._actor, message).signature.parameters)
+        found = find_message(self._actor, message)
+        types = dict(found.signature.parameters)
         columns = {name: list(value) for name, value in fields.items() if _is_column(types.get(name, t.NONE), value)}
+        given = {f"{found.variant}.{name}": fields[name] for name in columns}
+        for name in given:
+            _alignment.require_order("keys", keys, f"the rows of `{name}` are matched with the keys by position")
+        _alignment.require_same_index({"keys": keys, **given})
+        keys = list(keys)
         if any(len(column) != len(keys) for column in columns.values()):
             raise MessageError(f"there are {len(keys)} keys: give each column as many rows")
         rows = ({**fields, **{name: column[row] for name, column in columns.items()}} for row in range(len(keys)))
@@ -227,9 +234,10 @@ class Actors(Generic[A]):
             signature = self._actor.messages[delivery.method].signature
             self._drop_asks(delivery, map(cluster._asks.get, _askers(signature.parameters, delivery.arguments)))
             return
-        state = self._copy(self._states[delivery.key])
         if delivery.timer:
-            next(each for each in state.values() if each == Timer(delivery.timer)).cancel()
+            # The timer is over even if its handler faults.
+            next(each for each in self._states[delivery.key].values() if each == Timer(delivery.timer)).cancel()
+        state = self._copy(self._states[delivery.key])
         signature = self._actor.messages[delivery.method].signature
         actor, effects = object.__new__(self._cls), _Effects(cluster, delivery.reply, signature.result)
         had = [*_askers(self._actor.state, state), *_askers(signature.parameters, delivery.arguments)]

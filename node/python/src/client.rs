@@ -9,7 +9,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use ringhold_actor::id::ActorId;
+use ringhold_actor::id::Recipient;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
 use ringhold_actor::schema::lineage::Edits;
@@ -238,10 +238,10 @@ impl ActorType {
         key: &Key,
         message: &Bound<'_, PyAny>,
         fields: &Bound<'_, PyDict>,
-    ) -> PyResult<(ActorId, Vec<u8>)> {
+    ) -> PyResult<(Recipient, Vec<u8>)> {
         let mut payload = values::message(&self.schema().message, message, fields, self.names())?;
         key.0.write(&self.schema().message, &mut payload);
-        Ok((ActorId::new(self.schema().type_id(), key.0.key), payload))
+        Ok((key.0.recipient(self.schema().type_id()), payload))
     }
 }
 
@@ -357,12 +357,12 @@ impl ActorType {
             let typed = key.to_string();
             let actor = admin.inspect(NamedActor { type_id, key: key.key.into(), typed, tenant: None }).await?;
             if actor.layout_hash == learned.schema.layout_hash() {
-                check_owner(&learned.schema, &key, &actor.state)?;
+                check_owner(&learned.schema, &key, actor.form, &actor.state)?;
                 return Ok((Some(learned.schema), actor.state));
             }
             // The type was upgraded, and states are not converted back.
             let now = admin.actor_types().await?.into_iter().find(|ty| ty.layout_hash == actor.layout_hash);
-            now.as_ref().map(|now| check_owner(&now.schema, &key, &actor.state)).transpose()?;
+            now.as_ref().map(|now| check_owner(&now.schema, &key, actor.form, &actor.state)).transpose()?;
             Ok((now.map(|now| Arc::new(now.schema)), actor.state))
         };
         let names = self.names().clone();

@@ -99,6 +99,54 @@ def test_a_u64_key_is_a_number_however_it_is_given(custom):
         seats["0y"]
 
 
+def refusal_of(call, *arguments, **fields):
+    with pytest.raises(ringhold.Error) as refused:
+        call(*arguments, **fields)
+    return refused.value.code
+
+
+def test_a_name_and_the_number_with_its_bits_never_reach_one_actor(tmp_path):
+    for is_first_start in (True, False):
+        with ringhold.start(data_dir=tmp_path, timeout=60) as cluster:
+            accounts = cluster.actors("account")
+            for owner, other in [("Al", 27_713), (28_482, "Bo")]:
+                if is_first_start:
+                    accounts[owner].idempotent("first").ask("Deposit", cents=500)
+                stranger = accounts[other]
+                assert refusal_of(stranger.ask, "Withdraw", cents=500) == "key_collision"
+                assert refusal_of(stranger.state) == "key_collision"
+                assert refusal_of(stranger.idempotent("first").ask, "Deposit", cents=500) == "idempotency_key_reused"
+                for column in ([other], np.array([other]), pa.array([other])):
+                    assert refusal_of(accounts.ask_many, column, "Read") == "key_collision"
+                assert accounts[owner].ask("Read").cents == 500
+            rows = {row["_key"]: (row["_name"], row["_handled"]) for row in rows_of(cluster, "account", None)}
+            handled = 2 if is_first_start else 3
+            assert rows == {27_713: ("Al", handled), 28_482: (None, handled)}
+            assert [row["_name"] for row in rows_of(cluster, "account", "_name in ('Al', 'Bo')")] == ["Al"]
+
+
+def test_a_refused_name_keeps_its_letter_until_the_number_is_deleted(tmp_path):
+    with ringhold.start(data_dir=tmp_path / "data", timeout=60) as cluster:
+
+        def run(*arguments):
+            to = ["--address", cluster.address, "--data-dir", cluster.data_dir, "--deadline", "60s"]
+            return subprocess.run([cluster.binary, *arguments, *to], capture_output=True, text=True, check=False)
+
+        accounts = cluster.actors("account")
+        accounts[27_713].ask("Deposit", cents=500)
+        accounts["Al"].tell("Deposit", cents=7)
+        cluster.flush()
+        assert run("actor", "export", "account", "--out", tmp_path / "export").returncode == 0
+        assert run("actor", "delete", "account", "Al", "--yes").returncode != 0
+        assert accounts[27_713].state().balance == 500
+        assert run("actor", "delete", "account", "number:27713", "--yes").returncode == 0
+        assert run("deadletter", "retry", "--all").returncode == 0
+        cluster.settle(check=False)
+        assert accounts["Al"].state().balance == 7
+        assert run("actor", "import", tmp_path / "export", "--replace", "--yes").returncode != 0
+        assert accounts["Al"].state().balance == 7
+
+
 WARNS = """
 import warnings
 import numpy, ringhold

@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import time
 import uuid
 from datetime import timedelta
 
@@ -85,6 +86,8 @@ def test_a_batch_takes_columns_and_single_values():
     assert [actor.items for actor in lists] == [[1, 2, value, 4] for value in (0, 50, 100, 150)]
     with pytest.raises(ringhold.MessageError, match="as many rows"):
         lists.tell_many([1, 2], Lists.put, at=0, value=[1])
+    with pytest.raises(ringhold.MessageError, match="by position"):
+        lists.tell_many({1, 2}, Lists.put, at=0, value=[1, 2])
 
 
 def test_random_numbers_repeat_with_the_seed():
@@ -106,3 +109,34 @@ def test_a_debugger_stops_in_a_handler(tmp_path):
     command = [sys.executable, "-m", "pdb", "-c", "break 6", "-c", "continue", script]
     output = subprocess.run(command, input="p self.n, n\nquit\n", capture_output=True, text=True, check=False).stdout
     assert "(21, 21)" in output, output
+
+
+def test_a_timer_whose_handler_faulted_is_no_longer_set_here_or_on_a_node(load):
+    alarm = load("""
+class FaultingAlarm(ringhold.Actor):
+    ringing: ringhold.Timer
+    rung: int
+
+    def start(self) -> None:
+        self.after(timedelta(milliseconds=1), self.ringing).ring()
+
+    def ring(self) -> None:
+        self.rung += 1
+        raise ValueError("no bell")
+
+    def is_pending(self) -> bool:
+        return self.ringing.is_set()
+""").FaultingAlarm
+    local = Cluster()
+    here = local.actors(alarm)[1]
+    here.start()
+    with pytest.raises(ringhold.Fault):
+        local.advance(timedelta(seconds=1))
+    assert (here.is_pending(), here.ringing.is_set(), here.rung) == (False, False, 0)
+
+    with ringhold.start(actors=[alarm], timeout=60) as node:
+        there, give_up = node.actors(alarm)[1], time.monotonic() + 60
+        there.start()
+        while there.is_pending() and time.monotonic() < give_up:
+            time.sleep(0.01)
+        assert (there.is_pending(), there.ringing.is_set(), there.rung) == (False, False, 0)

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::Read;
 
-use ringhold_actor::id::{ActorId, FullKey, KeyType};
+use ringhold_actor::id::{FullKey, KeyType, Recipient};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::registry::Registry;
 use ringhold_actor::schema::{Field, Type};
@@ -103,7 +103,7 @@ fn send(
     args: &MessageArgs,
     tenant: Option<&str>,
     output: Output,
-    deliver: impl AsyncFnOnce(&Admin, &[ActorType], (ActorId, FullKey), &[u8]) -> Result<u8, Failure>,
+    deliver: impl AsyncFnOnce(&Admin, &[ActorType], (Recipient, FullKey), &[u8]) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
     // Invalid JSON is reported even if no node answers. Only the node knows the type of the key.
     let message = message(&args.message)?;
@@ -111,7 +111,7 @@ fn send(
         let found = find_type(types, &args.actor.type_name)?;
         let key = parse_key(found, &args.actor.key)?;
         let payload = encode(found, &key, &message, &type_names(types), admin.client().welcome().payload_bytes_max)?;
-        stop.or_unknown(deliver(admin, types, (ActorId::new(found.type_id, key.key), key), &payload)).await
+        stop.or_unknown(deliver(admin, types, (key.recipient(found.type_id), key), &payload)).await
     };
     Stop::around(output, |stop| {
         let adjust = |options: &mut _| connect::as_sender(options, tenant);

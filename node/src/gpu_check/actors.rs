@@ -25,7 +25,7 @@ pub mod calculator {
     }
 
     pub enum Message {
-        /// Faults if `b` is zero.
+        /// Faults if `b` is zero, or the quotient overflows.
         Integers {
             a: i64,
             b: i64,
@@ -61,9 +61,10 @@ pub mod calculator {
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         state.operations += 1;
         let reply = match message {
-            Message::Integers { a, b } => {
-                Reply::Integers { results: [a * b, a / b, a % b, a >> b as u32], float: a as f32 }
-            }
+            Message::Integers { a, b } => Reply::Integers {
+                results: [a.wrapping_mul(b), a / b, a % b, a.wrapping_shr(b as u32)],
+                float: a as f32,
+            },
             Message::Singles { a, b, c } => {
                 Reply::Singles { results: [a * b + c, a.mul_add(b, c), a / b, a.sqrt(), a.min(b)], integer: c as u32 }
             }
@@ -111,7 +112,7 @@ pub mod hop {
             Message::Anyone { left, mask, random } => {
                 if left > 0 {
                     // A linear congruential generator (Numerical Recipes); its upper bits are the better ones.
-                    let next = random * 1_664_525 + 1_013_904_223;
+                    let next = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
                     let to = (next >> 8 ^ left << 16) & mask;
                     ctx.send(id(to as u64), Message::Anyone { left: left - 1, mask, random: next });
                 }
@@ -195,11 +196,11 @@ pub mod echo {
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
             Message::Ask { value, padding } => {
-                state.sum += value + padding;
+                state.sum = state.sum.wrapping_add(value).wrapping_add(padding);
                 ctx.reply(Reply::Sum { sum: state.sum, told: state.told });
             }
             Message::Tell { value, padding } => {
-                state.sum += value + padding;
+                state.sum = state.sum.wrapping_add(value).wrapping_add(padding);
                 state.told += 1;
             }
             Message::Numbered { number } => {

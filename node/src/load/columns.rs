@@ -39,8 +39,17 @@ pub struct Binding {
 impl Binding {
     /// Returns whether the keys are as `actor list` prints them, so that nothing needs to be inferred.
     pub fn has_listed_keys(&self) -> bool {
-        matches!(self.columns[self.key].as_str(), "_key" | "_name")
+        is_listed_key(&self.columns[self.key])
     }
+
+    /// Returns whether `actor list` has written the file.
+    pub fn is_listing(&self) -> bool {
+        self.columns.iter().any(|column| is_listed_key(column))
+    }
+}
+
+fn is_listed_key(column: &str) -> bool {
+    matches!(column, "_key" | "_name")
 }
 
 pub struct Bound {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use ringhold_actor::id::Key;
+use ringhold_actor::id::{Form, Key};
 use ringhold_actor::json;
 use ringhold_actor::schema::Type;
 use ringhold_actor::suggest::excerpt;
@@ -45,6 +45,7 @@ pub struct Loader {
 pub struct Encoded<'a> {
     pub place: Place,
     pub key: Key,
+    pub form: Form,
     pub handled: u64,
     pub faults: u32,
     pub bytes: &'a [u8],
@@ -88,7 +89,7 @@ impl Loader {
             let is_invalid_row = binding.fields.iter().any(|bound| !is_text(bound.ty.without_option()));
             table.repeats = Some(Repeats { key: table.columns[binding.key].clone(), is_invalid_row });
         }
-        self.style = Style::new(args, Some(&table), binding.has_listed_keys());
+        self.style = Style::new(args, Some(&table), binding.is_listing());
         self.table = Some(table);
         Ok(())
     }
@@ -325,7 +326,12 @@ impl<'a> Reading<'a> {
             Ok(u64::from_le_bytes(word))
         };
         let (handled, faults) = (count(binding.handled)?, count(binding.faults)?);
-        Ok(Encoded { place, key: key.key, handled, faults: u32::try_from(faults).unwrap_or(u32::MAX), bytes })
+        if let Some(column) = binding.handled.filter(|_| handled > Form::COUNT_MAX) {
+            return Err(wrong(column, format!("{handled} is more messages than an actor can have handled")));
+        }
+        // `_key` has the 64 bits of a name too.
+        let form = if columns[binding.key] == "_key" { Form::Unknown } else { key.form() };
+        Ok(Encoded { place, key: key.key, form, handled, faults: u32::try_from(faults).unwrap_or(u32::MAX), bytes })
     }
 
     fn bind(&mut self, columns: &[String]) -> Result<Binding, String> {

@@ -58,7 +58,7 @@ pub struct FileArgs {
     #[arg(long, value_name = "UNIT", value_parser = time::UNITS)]
     pub time_unit: Option<String>,
 
-    /// For a file: keep the apostrophe before text such as '+4915, which CSV uses to escape formulas
+    /// For a file: keep the apostrophe before text such as '+4915, with which `actor list` escapes formulas
     #[arg(long)]
     pub no_escape: bool,
 

@@ -55,7 +55,7 @@ impl Style {
             _ => &["", BACKSLASH_NULL],
         };
         Style {
-            escapes: if args.no_escape || is_postgres { CsvText::Unchanged } else { CsvText::Escaped },
+            escapes: if args.no_escape || is_postgres || !is_listed { CsvText::Unchanged } else { CsvText::Escaped },
             mark: args.decimal,
             prefers_point: is_postgres || table.is_none_or(|table| table.dialect.delimiter == b','),
             nulls: nulls.iter().map(|null| null.to_string()).collect(),

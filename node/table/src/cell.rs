@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::path::Kind;
 use crate::selection::PackedColumn;
-use crate::{csv, decimal_at, key_at, name_at, text_at, u32_at};
+use crate::{csv, decimal_at, key_at, name_at, text_at, u32_at, untyped_key_at};
 
 const IN_MEMORY: &str = "writing JSON to memory cannot fail";
 
@@ -40,8 +40,9 @@ impl<'a> Cell<'a> {
             Kind::NoName => NULL,
             Kind::Key if names.is_string(Scalar::U64) => Cell::Text(key_at(packed, at).number().into()),
             Kind::Key => Cell::unsigned(key_at(packed, at).0),
-            Kind::Name => key_at(packed, at).shown_name(name).map_or(NULL, |name| Cell::Text(name.into())),
+            Kind::Name => untyped_key_at(packed, at).shown_name(name).map_or(NULL, |name| Cell::Text(name.into())),
             Kind::Shard => Cell::unsigned(shard_of(key_at(packed, at)) as u64),
+            Kind::ActorName => unreachable!("no path ends in it"),
             Kind::ActorKey => part_of_id("key"),
             Kind::ActorType => part_of_id("type"),
             Kind::Length { capacity } => Cell::unsigned(u32_at(packed, at).min(*capacity).into()),

@@ -28,7 +28,8 @@ mod tests;
 mod tokens;
 
 use ringhold_actor::decimal::Decimal;
-use ringhold_actor::id::{Key, KeyType};
+use ringhold_actor::id::reserved::FAILED_TIMERS;
+use ringhold_actor::id::{Form, Key, KeyType, UntypedKey};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::Type;
 
@@ -45,12 +46,23 @@ pub use selection::Selection;
 pub struct Row<'a> {
     /// The actor's key.
     pub key: Key,
-    /// How many messages the actor has handled, including faults.
+    /// How many messages the actor has handled, including faults, [joined](ringhold_actor::id::Form::join) with its key's form.
     pub handled: u64,
     /// How many times its handler has faulted.
     pub faults: u32,
     /// The bytes of its state. They need not be a valid value, but there must be as many as the type's size.
     pub state: &'a [u8],
+}
+
+impl Row<'_> {
+    fn untyped_key(&self) -> UntypedKey {
+        UntypedKey { key: self.key, form: Form::split(self.handled).1 }
+    }
+}
+
+/// Reads the key of the packed row at this offset, and the form behind it.
+fn untyped_key_at(bytes: &[u8], at: usize) -> UntypedKey {
+    UntypedKey { key: key_at(bytes, at), form: Form::from_u8(bytes[at + size_of::<Key>()]) }
 }
 
 /// Hashes every name, type, size and offset of a state. Two sides with the same hash read the same rows in the same way.
@@ -93,8 +105,8 @@ fn name_at(bytes: &[u8], at: usize, key: KeyType) -> Option<&[u8]> {
     Some(text_at(bytes, at, key.bytes())).filter(|text| !text.is_empty())
 }
 
-/// Returns whether the `ActorId` at this offset is empty. Its last four bytes are padding.
+/// Returns whether the `ActorId` at this offset is empty, or a timer that has failed. Its last four bytes are padding.
 #[inline]
 fn is_no_actor(bytes: &[u8], at: usize) -> bool {
-    bytes_at::<12>(bytes, at) == [0; 12]
+    bytes_at::<12>(bytes, at) == [0; 12] || u32_at(bytes, at + size_of::<Key>()) == FAILED_TIMERS.0
 }

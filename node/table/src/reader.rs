@@ -1,6 +1,6 @@
 //! Reads the values that filters compare and orders sort by.
 
-use ringhold_actor::id::{ActorId, KeyType, NameBuffer, SHOWN_NAME_BYTES_MAX, shard_of};
+use ringhold_actor::id::{ActorId, Form, KeyType, NameBuffer, SHOWN_NAME_BYTES_MAX, UntypedKey, shard_of};
 use ringhold_actor::schema::{Field, Scalar, ScalarValue, Shape, Type};
 
 use crate::path::{Kind, Path, Place, Source};
@@ -24,6 +24,8 @@ pub(crate) struct Reader {
 #[derive(Clone, Copy, Debug)]
 enum Format {
     Key,
+    /// See [`with_form`].
+    KeyWithForm,
     Name,
     StoredName(KeyType),
     Handled,
@@ -31,9 +33,15 @@ enum Format {
     Shard,
     Scalar(Scalar),
     Decimal,
-    Text { capacity: usize },
-    Tag { variants: usize },
-    Length { capacity: u32 },
+    Text {
+        capacity: usize,
+    },
+    Tag {
+        variants: usize,
+    },
+    Length {
+        capacity: u32,
+    },
     ActorType,
 }
 
@@ -51,6 +59,7 @@ impl Reader {
                 return Err(format!("`_name` cannot be {used}, because the keys are `u64`s: use `_key`"));
             }
             (_, Kind::Name) => Format::Name,
+            (_, Kind::ActorName) => unreachable!("no path ends in it"),
             (_, Kind::Shard) => Format::Shard,
             (_, Kind::ActorKey) => Format::Scalar(Scalar::U64),
             (_, Kind::ActorType) => Format::ActorType,
@@ -63,12 +72,17 @@ impl Reader {
         Ok(Reader { place: path.place.clone(), format })
     }
 
+    /// Returns a reader of a row's untyped key, for comparisons with [`with_form`].
+    pub fn of_untyped_key(path: &Path) -> Reader {
+        Reader { place: path.place.clone(), format: Format::KeyWithForm }
+    }
+
     /// Returns the value, or `None` if it is null. An invalid bool or tag is null.
     #[inline]
     pub fn read<'a>(&self, row: &Row<'a>, name: &'a mut NameBuffer) -> Option<Comparable<'a>> {
         let (state, at) = (row.state, self.place.locate(row.state)?);
         Some(Comparable::Integer(match self.format {
-            Format::Name => return row.key.shown_name(name).map(|name| Comparable::Text(name.as_bytes())),
+            Format::Name => return row.untyped_key().shown_name(name).map(|name| Comparable::Text(name.as_bytes())),
             Format::StoredName(key) => return name_at(state, at, key).map(Comparable::Text),
             Format::Text { capacity } => return Some(Comparable::Text(text_at(state, at, capacity))),
             Format::Scalar(scalar) => match scalar.read(&state[at..])? {
@@ -80,7 +94,8 @@ impl Reader {
             },
             Format::Decimal => decimal_at(state, at).rank(),
             Format::Key => row.key.0.into(),
-            Format::Handled => row.handled.into(),
+            Format::KeyWithForm => with_form(row.untyped_key()),
+            Format::Handled => Form::split(row.handled).0.into(),
             Format::Faults => row.faults.into(),
             Format::Shard => shard_of(row.key) as i128,
             Format::Tag { variants } => Some(u32_at(state, at)).filter(|tag| (*tag as usize) < variants)?.into(),
@@ -95,7 +110,7 @@ impl Reader {
             Format::Key | Format::Handled | Format::Scalar(Scalar::F32) => 8,
             Format::Scalar(scalar) => scalar.size(),
             Format::Faults | Format::Shard | Format::Tag { .. } | Format::Length { .. } | Format::ActorType => 4,
-            Format::Decimal => size_of::<i128>(),
+            Format::Decimal | Format::KeyWithForm => size_of::<i128>(),
             Format::Name => SHOWN_NAME_BYTES_MAX,
             Format::StoredName(key) => key.bytes(),
             Format::Text { capacity } => capacity,
@@ -105,6 +120,11 @@ impl Reader {
     pub fn is_signed(&self) -> bool {
         matches!(self.format, Format::Scalar(scalar) if scalar.is_signed()) || matches!(self.format, Format::Decimal)
     }
+}
+
+/// Returns an integer that tells a name from the number with its bits.
+pub(crate) fn with_form(UntypedKey { key, form }: UntypedKey) -> i128 {
+    i128::from(form as u8) << u64::BITS | i128::from(key.0)
 }
 
 impl Format {

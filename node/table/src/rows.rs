@@ -59,7 +59,7 @@ impl Rows {
         let (packed, of) = (self.packed(i), self.selection.key_type());
         let name = self.selection.columns.iter().find(|column| matches!(column.kind, Kind::StoredName(_)));
         let stored = name.and_then(|column| column.locate(packed)).map(|at| &packed[at..]);
-        of.with_stored(key_at(packed, 0), stored.unwrap_or_default())
+        of.with_stored(key_at(packed, 0), stored.unwrap_or_default()).with_form(self.selection.form(packed))
     }
 
     /// Returns a whole row, or `None` if columns were selected.
@@ -88,9 +88,7 @@ impl Rows {
             csv::write_line(&self.selection.columns, out, |column, out| {
                 match (Cell::read(column, packed, names, &mut name), &column.kind) {
                     // A file without `_key` must still identify each line's actor.
-                    (Cell::Json(Value::Null), Kind::Name) => {
-                        csv::write_text(&key_at(packed, 0).to_string(), style, out)
-                    }
+                    (Cell::Json(Value::Null), Kind::Name) => csv::write_text(&key_at(packed, 0).number(), style, out),
                     (cell, _) => cell.write_csv(style, out),
                 }
             });

@@ -5,19 +5,20 @@
 //! | part | present |
 //! |---|---|
 //! | the key, `u64` | always |
+//! | its [`Form`], `u8` | if keys are untyped, and `_name` is a column |
 //! | handled, `u64`; faults, `u32` | each if it is a column |
 //! | the bytes of the state that columns with a fixed offset cover, each byte once | |
 //! | a byte that is 1 or 0, then the value or zeros | for each column that a state may lack: in a variant, an `Option`, a `Ring`, a `Map` |
 
 use std::ops::Range;
 
-use ringhold_actor::id::KeyType;
+use ringhold_actor::id::{Form, KeyType};
 use ringhold_actor::schema::Type;
 
 use crate::error::Error;
 use crate::path::{Kind, Path, Place, Source};
 use crate::tokens::{Token, Tokens};
-use crate::{Row, bytes_at, csv, key_at, u32_at};
+use crate::{Row, bytes_at, csv, key_at, u32_at, untyped_key_at};
 
 const KEY_BYTES: usize = size_of::<u64>();
 const HANDLED_BYTES: usize = size_of::<u64>();
@@ -32,6 +33,7 @@ pub struct Selection {
     pub(crate) columns: Vec<PackedColumn>,
     key_type: KeyType,
     is_whole: bool,
+    has_form: bool,
     has_handled: bool,
     has_faults: bool,
     /// The parts of the state to copy: ascending, and apart from each other.
@@ -91,8 +93,12 @@ impl Selection {
     /// If the row's state is shorter than the type that the selection was compiled for.
     pub fn pack(&self, row: &Row, out: &mut Vec<u8>) {
         out.extend_from_slice(&row.key.0.to_le_bytes());
+        let (handled, form) = Form::split(row.handled);
+        if self.has_form {
+            out.push(form as u8);
+        }
         if self.has_handled {
-            out.extend_from_slice(&row.handled.to_le_bytes());
+            out.extend_from_slice(&handled.to_le_bytes());
         }
         if self.has_faults {
             out.extend_from_slice(&row.faults.to_le_bytes());
@@ -118,19 +124,27 @@ impl Selection {
 
     /// Inverts [`Selection::pack`], if the selection is of whole rows.
     pub(crate) fn unpack<'a>(&self, packed: &'a [u8]) -> Option<Row<'a>> {
+        let at = KEY_BYTES + usize::from(self.has_form);
         self.is_whole.then(|| Row {
             key: key_at(packed, 0),
-            handled: u64::from_le_bytes(bytes_at(packed, KEY_BYTES)),
-            faults: u32_at(packed, KEY_BYTES + HANDLED_BYTES),
-            state: &packed[KEY_BYTES + HANDLED_BYTES + FAULTS_BYTES..],
+            handled: self.form(packed).join(u64::from_le_bytes(bytes_at(packed, at))),
+            faults: u32_at(packed, at + HANDLED_BYTES),
+            state: &packed[at + HANDLED_BYTES + FAULTS_BYTES..],
         })
+    }
+
+    /// Returns the form of a packed row's key, if that was selected.
+    pub(crate) fn form(&self, packed: &[u8]) -> Form {
+        if self.has_form { untyped_key_at(packed, 0).form } else { Form::Unknown }
     }
 
     /// Gives each column its offset in a packed row. The ranges cover every path with a fixed offset.
     fn lay_out(paths: Vec<Path>, ranges: Vec<Range<usize>>, state: &Type) -> Selection {
         let has = |source| paths.iter().any(|path| path.source == source);
         let (has_handled, has_faults) = (has(Source::Handled), has(Source::Faults));
-        let faults_at = KEY_BYTES + usize::from(has_handled) * HANDLED_BYTES;
+        let has_form = paths.iter().any(|path| matches!(path.kind, Kind::Name));
+        let handled_at = KEY_BYTES + usize::from(has_form);
+        let faults_at = handled_at + usize::from(has_handled) * HANDLED_BYTES;
         let state_at = faults_at + usize::from(has_faults) * FAULTS_BYTES;
         let copied_before =
             |at: usize| ranges.iter().map(|range| at.clamp(range.start, range.end) - range.start).sum::<usize>();
@@ -140,7 +154,7 @@ impl Selection {
             let fixed = place.fixed();
             let offset = match (source, fixed) {
                 (Source::Key, _) => 0,
-                (Source::Handled, _) => KEY_BYTES,
+                (Source::Handled, _) => handled_at,
                 (Source::Faults, _) => faults_at,
                 (Source::State, Some(at)) => state_at + copied_before(at),
                 (Source::State, None) => {
@@ -152,7 +166,7 @@ impl Selection {
             columns.push(PackedColumn { name, kind, offset, is_optional: fixed.is_none() });
         }
         let key_type = state.key_type();
-        Selection { columns, key_type, is_whole: false, has_handled, has_faults, ranges, optional, row_bytes }
+        Selection { columns, key_type, is_whole: false, has_form, has_handled, has_faults, ranges, optional, row_bytes }
     }
 }
 

@@ -35,7 +35,7 @@ async fn faults_are_reported_in_both_grades_although_the_cluster_is_never_idle()
 
         let mut delivery = Delivery::new(&client);
         for row in 0..TELLS {
-            let told = delivery.tell(ActorId::new(schema.type_id(), Key(row)), &payloads[row as usize % 2]);
+            let told = delivery.tell(ActorId::new(schema.type_id(), Key(row)).into(), &payloads[row as usize % 2]);
             if row % 7 == 0 { in_trace(TRACE, told).unwrap().await } else { told.await }.unwrap();
         }
         delivery.finish().await.unwrap();

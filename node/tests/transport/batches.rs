@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringhold::client::{Messages, WINDOW};
 use ringhold_actor::actor::Actor;
-use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::id::{ActorId, Key, Recipient, TypeId};
 use tokio::time::sleep;
 
 use crate::harness::{Echo, Node};
@@ -19,8 +19,8 @@ impl Messages for Numbers {
         12 * WINDOW
     }
 
-    fn to(&self, _: usize) -> (ActorId, usize) {
-        (ActorId::new(TypeId::of(Echo::NAME), Key(1)), 8)
+    fn to(&self, _: usize) -> (Recipient, usize) {
+        (ActorId::new(TypeId::of(Echo::NAME), Key(1)).into(), 8)
     }
 
     fn write(&self, row: usize, payload: &mut [u8]) {

@@ -510,7 +510,7 @@ pub fn frame(mark: u64, messages: &[(Header, Vec<u8>)]) -> Vec<u8> {
         let message = ClientMessage {
             number,
             heard: Hlc(header.hlc),
-            to: header.to(),
+            to: header.to().into(),
             len: header.len,
             kind: header.kind().unwrap(),
         };

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use ringhold::Registry;
 use ringhold::client::{AskError, Client, Code, Messages, Retry};
 use ringhold_actor::actor::Actor;
-use ringhold_actor::id::ActorId;
+use ringhold_actor::id::Recipient;
 use ringhold_actor::message::Kind;
 use ringhold_actor::plain::Plain;
 use tokio::task::{JoinHandle, JoinSet};
@@ -87,8 +87,8 @@ impl Messages for Reads<'_> {
         self.0.len()
     }
 
-    fn to(&self, row: usize) -> (ActorId, usize) {
-        (till::id(self.0[row]), till::Message::SIZE)
+    fn to(&self, row: usize) -> (Recipient, usize) {
+        (till::id(self.0[row]).into(), till::Message::SIZE)
     }
 
     fn write(&self, _: usize, payload: &mut [u8]) {

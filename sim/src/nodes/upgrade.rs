@@ -43,7 +43,7 @@ unsafe impl<S: Plain> Plain for State<S> {
         Type::Struct(Struct { name: "State".into(), size: Self::SIZE as u32, align: 8, fields })
     }
 
-    fn each_asker(&self, see: &mut dyn FnMut(ActorId)) {
+    fn each_asker(&self, see: &mut dyn FnMut(&ActorId)) {
         self.before.each_asker(see);
     }
 

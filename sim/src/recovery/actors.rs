@@ -129,7 +129,7 @@ macro_rules! logging_actor {
                 fn put(&mut self, what: u32) {
                     self.entries[self.count] = what;
                     self.count += 1;
-                    self.trail = (self.trail ^ what as u64) * 0x0000_0100_0000_01b3;
+                    self.trail = (self.trail ^ what as u64).wrapping_mul(0x0000_0100_0000_01b3);
                 }
             }
         }

@@ -114,7 +114,7 @@ pub mod ledger {
             Message::Credit { source, seq, part, amount } => {
                 state.credits += 1;
                 state.balance += amount;
-                state.follow(7, source * 1_000_003 + seq * 1009 + part);
+                state.follow(7, source.wrapping_mul(1_000_003).wrapping_add(seq.wrapping_mul(1009)).wrapping_add(part));
             }
             Message::Divide { source, seq, by } => {
                 state.balance += 1;
@@ -123,7 +123,7 @@ pub mod ledger {
             }
             Message::Mark { source, seq, at } => {
                 state.marks += 1;
-                state.trail[at] += (source + seq) as u64;
+                state.trail[at] = state.trail[at].wrapping_add((source + seq) as u64);
             }
             Message::Note { source, seq, to } => {
                 ctx.send(to, sequencer::Message::Note { source, seq, part: 1u32 });
@@ -142,7 +142,7 @@ pub mod ledger {
 
     impl State {
         fn follow(&mut self, at: u32, what: u32) {
-            self.trail[at] = (self.trail[at] ^ what as u64) * PRIME;
+            self.trail[at] = (self.trail[at] ^ what as u64).wrapping_mul(PRIME);
         }
     }
 }
@@ -188,14 +188,15 @@ pub mod sequencer {
             Message::Note { source, seq, part } => {
                 state.seen += 1;
                 state.last[source & 3] = seq;
-                state.order = (state.order ^ ((source as u64) << 40 | (part as u64) << 32 | seq as u64)) * 31;
+                state.order =
+                    (state.order ^ ((source as u64) << 40 | (part as u64) << 32 | seq as u64)).wrapping_mul(31);
             }
             Message::Later { source, seq, delay_us } => {
                 ctx.send_after(delay_us as u64, ctx.id(), Message::Fired { source, seq });
             }
             Message::Fired { source, seq } => {
                 state.fired += 1;
-                state.order = (state.order ^ ((source as u64) << 48 | seq as u64)) * 37;
+                state.order = (state.order ^ ((source as u64) << 48 | seq as u64)).wrapping_mul(37);
             }
             Message::Stop { source, seq } => {
                 state.last[source & 3] = seq;

@@ -3,8 +3,10 @@
 use std::fmt;
 
 use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::reserved::{FAILED_TIMERS, TIMERS};
 use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Schema, Type};
 use ringhold_actor::trial::{Delivery, Outcome, Sent};
 use serde_json::Value;
@@ -127,7 +129,8 @@ pub fn compare(subject: &Subject, library: &mut Library, index: usize, plan: Pla
     Ok(tally)
 }
 
-/// Returns whether a fault has left the state unchanged. Only an actor without a key's text still takes that of its message.
+/// Returns whether a fault has left the state unchanged. Only an actor without a key's text still takes that of its message, and
+/// the message's timers have failed.
 pub(super) fn is_undone(schema: &Schema, message: &[u8], before: &[u8], after: &[u8]) -> bool {
     let (key, mut expected) = (schema.key_type(), before.to_vec());
     if let (Some(own), Some(given)) = (schema.state.key_at(key), schema.message.key_at(key))
@@ -135,6 +138,14 @@ pub(super) fn is_undone(schema: &Schema, message: &[u8], before: &[u8], after: &
         && message[given] != 0
     {
         expected[own..][..key.bytes()].copy_from_slice(&message[given..][..key.bytes()]);
+    }
+    let ids = |bytes: &[u8], at: usize| ActorId::from_bytes(&bytes[at..]);
+    for at in (0..expected.len()).step_by(ActorId::ALIGN) {
+        let Some(timer) = ids(before, at).filter(|id| id.type_id == TIMERS) else { continue };
+        let has_failed = ids(after, at) == Some(ActorId::new(FAILED_TIMERS, timer.key));
+        if has_failed && (0..message.len()).step_by(ActorId::ALIGN).any(|at| ids(message, at) == Some(timer)) {
+            expected[at..][..ActorId::SIZE].copy_from_slice(&after[at..][..ActorId::SIZE]);
+        }
     }
     after == expected
 }

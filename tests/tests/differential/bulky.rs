@@ -22,7 +22,9 @@ pub mod bulky {
     }
 
     fn stir(n: u64, by: u8) -> u64 {
-        (0u64..3).map(|turn| (n ^ turn) / (by as u64 + 1) + n % 7).fold(n, |sum, each| sum * 31 + each)
+        (0u64..3)
+            .map(|turn| ((n ^ turn) / (by as u64 + 1)).wrapping_add(n % 7))
+            .fold(n, |sum, each| sum.wrapping_mul(31).wrapping_add(each))
     }
 
     fn stir_8(n: u64, by: u8) -> u64 {
@@ -66,7 +68,7 @@ pub mod bulky {
             }
             Message::Fill { with, at } => {
                 if at == 3 {
-                    state.n = stir_512(state.n + with, at);
+                    state.n = stir_512(state.n.wrapping_add(with), at);
                 }
                 fill(state, with, at);
             }

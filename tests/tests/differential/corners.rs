@@ -53,7 +53,7 @@ pub mod corners {
 
     /// Records that it was called, so that the order of calls shows in the state.
     fn note(value: u64, trace: &mut u64) -> u64 {
-        *trace = *trace * STEP + value;
+        *trace = trace.wrapping_mul(STEP).wrapping_add(value);
         value
     }
 
@@ -79,7 +79,7 @@ pub mod corners {
 
     impl Pair {
         fn sum(&self) -> i16 {
-            self.left + self.right
+            self.left.wrapping_add(self.right)
         }
 
         fn swap(&mut self) {
@@ -135,7 +135,7 @@ pub mod corners {
             Message::Dice { sides } => {
                 state.grid[ctx.random() % 2][ctx.random() % 3] = ctx.random() as i32;
                 ctx.send(id(ctx.random()), Message::Late { index: roll(ctx, sides) });
-                ctx.reply(Reply::Number { value: (ctx.random() - roll(ctx, 6)) as i64 });
+                ctx.reply(Reply::Number { value: ctx.random().wrapping_sub(roll(ctx, 6)) as i64 });
             }
             Message::Late { index } => {
                 // The fault rolls back all of this.
@@ -152,10 +152,10 @@ pub mod corners {
     fn order(state: &mut State, a: u8, b: u8, ctx: &mut Context) {
         let pair =
             Pair { right: note(a as u64, &mut state.trace) as i16, left: note(b as u64, &mut state.trace) as i16 };
-        state.trace = state.trace - {
+        state.trace = state.trace ^ {
             state.trace += 1;
             state.trace
-        } * 3;
+        } / 3;
         state.grid[{
             state.at += 1;
             1
@@ -268,7 +268,7 @@ pub mod corners {
         };
         for mut k in -3i64..3 {
             k *= 2;
-            state.trace += k as u64;
+            state.trace ^= k as u64;
         }
         for _ in 5u32..2 {
             state.trace = 0;
@@ -278,16 +278,27 @@ pub mod corners {
     }
 
     fn edges(a: i64, b: i64, shift: i32) -> i64 {
-        let narrow = a as i8;
-        let product = (a as u16) * (b as u16);
-        let mut sum = a / (b | 1) + a % (b | 1) + (a >> shift) + ((b as u64) >> shift) as i64 + (a << (b as u8));
-        sum += (narrow / (b as i8 | 1)) as i64 + (-narrow) as i64 + narrow.abs() as i64 + (narrow << shift) as i64;
-        sum ^= product as i64 * (a as i32).saturating_mul(b as i32) as i64;
-        sum += a.saturating_mul(b) ^ a.saturating_add(b) ^ a.saturating_sub(b) ^ a.pow(shift as u32 & 7);
-        sum += (a as u32).rotate_left(shift as u32) as i64 + (b as i16).rotate_right(shift as u32) as i64;
-        sum ^= a.div_euclid(b | 1) + a.rem_euclid(b | 1) + LIMITS[shift & 3] as i64;
-        sum ^= (a.leading_zeros() + (b as u8).leading_zeros() + (b as i16).trailing_zeros()) as i64;
-        sum + (a == b) as i64 + quarter([1, 2, 3, 4], shift & 3) as i64
+        let (narrow, count) = (a as i8, shift as u32);
+        let terms = [
+            a.wrapping_div(b | 1),
+            a.wrapping_rem(b | 1),
+            a.wrapping_shr(count),
+            (b as u64).wrapping_shr(count) as i64,
+            a.wrapping_shl(b as u8 as u32),
+            narrow.wrapping_div(b as i8 | 1) as i64,
+            narrow.wrapping_neg() as i64,
+            narrow.wrapping_abs() as i64,
+            narrow.wrapping_shl(count) as i64,
+            (a as u16).wrapping_mul(b as u16) as i64 * (a as i32).saturating_mul(b as i32) as i64,
+            a.saturating_mul(b) ^ a.saturating_add(b) ^ a.saturating_sub(b) ^ a.wrapping_pow(count & 7),
+            (a as u32).rotate_left(count) as i64 + (b as i16).rotate_right(count) as i64,
+            a.div_euclid(b | 1),
+            a.rem_euclid(b | 1),
+            LIMITS[shift & 3] as i64,
+            (a.leading_zeros() + (b as u8).leading_zeros() + (b as i16).trailing_zeros()) as i64,
+            (a == b) as i64 + quarter([1, 2, 3, 4], shift & 3) as i64,
+        ];
+        terms.iter().fold(0i64, |sum, term| sum.wrapping_mul(31).wrapping_add(*term))
     }
 
     fn floats(state: &mut State, x: f64, y: f32, ctx: &mut Context) {
@@ -311,7 +322,7 @@ pub mod corners {
         } else {
             quotient = 1000 % divisor;
         }
-        state.trace += quotient as u64;
+        state.trace ^= quotient as u64;
         if inside || quotient > 500 {
             ctx.stop();
         }

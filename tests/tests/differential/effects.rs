@@ -80,7 +80,7 @@ pub mod desk {
     }
 
     fn tried(state: &mut State, value: u8) -> bool {
-        state.tries = state.tries * 31 + value as u32;
+        state.tries = state.tries.wrapping_mul(31).wrapping_add(value as u32);
         state.tries % 3 == 0
     }
 

@@ -78,7 +78,8 @@ pub mod exact {
             Message::Convert { a, digits, places } => {
                 state.total = Decimal::new(digits, places as i64) + Decimal::from(digits);
                 let (is_negative, upper, lower, places) = a.to_parts();
-                let made = Decimal::from_parts(!is_negative, upper * 3, lower, places + a.places());
+                let made =
+                    Decimal::from_parts(!is_negative, upper.wrapping_mul(3), lower, places.wrapping_add(a.places()));
                 ctx.reply(Reply::Numbers { whole: a.to_i64(), float: a.to_f64(), made, text: a.to_text() });
             }
             Message::Book { price, seat, tags, tip } => {

@@ -2,7 +2,9 @@
 
 use ringhold_tests::differential::{Plan, Subject, Tally, machine, programs as generator};
 
-use super::{checks, corners, effects, exact, formulas, items, keyed, programs, report, shipped, times, wide};
+use super::{
+    checks, corners, effects, exact, formulas, items, keyed, overflows, programs, report, shipped, times, wide,
+};
 
 fn load(source: &str) -> ringhold::Registry {
     machine::load(&(source.replace("super::super::programs::sink", "super::sink") + generator::SINK))
@@ -55,6 +57,13 @@ fn decimals_dates_and_sets_are_the_same() {
 fn assertions_and_overflows_are_the_same() {
     let tally = compare(include_str!("checks.rs"), &[Subject::of::<checks::checks::Actor>()], 1_000);
     assert!(tally.faults > 500 && tally.replies > 500, "{tally:?}");
+}
+
+#[test]
+fn operators_overflow_alike() {
+    let source = include_str!("overflows.rs");
+    let tally = compare(source, &[Subject::of::<overflows::overflows::Actor>()], 20_000);
+    assert!(tally.faults > 10_000 && tally.replies > 10_000, "{tally:?}");
 }
 
 #[test]

@@ -26,12 +26,15 @@ mod items;
 mod keyed;
 mod mathematics;
 #[allow(clippy::all, unused)]
+mod overflows;
+#[allow(clippy::all, unused)]
 mod times;
 #[allow(clippy::all, unused)]
 mod undone;
 #[allow(clippy::all, unused)]
 mod wide;
 
+use ringhold_actor::plain::Plain;
 use ringhold_actor::trial::{Delivery, skipped};
 use ringhold_tests::differential::device::Kernel;
 use ringhold_tests::differential::host::translation_unit;
@@ -145,6 +148,22 @@ fn assertions_and_overflows_are_the_same_in_cpp() {
 }
 
 #[test]
+fn operators_overflow_alike_in_cpp() {
+    let subject = Subject::of::<overflows::overflows::Actor>();
+    let mut library = Library::compile(&[&subject], &[], "-O2").unwrap_or_else(|error| panic!("{error}"));
+    let id = overflows::overflows::id(1u64);
+    let delivery = Delivery::ask(id, id, ringhold_actor::hlc::Hlc(1));
+    for message in overflows::computations() {
+        let (mut states, bytes) = ([(); 2].map(|()| vec![0; (subject.schema)().state.size()]), message.to_bytes());
+        let native = (subject.run)(&mut states[0], &bytes, delivery);
+        assert_eq!(native, library.run(0, &mut states[1], &bytes, delivery), "{message:?}");
+    }
+    let plan = Plan { sequences: 2_000, messages_max: 8, seed: 1 };
+    let tally = compare(&subject, &mut library, 0, plan).unwrap_or_else(|mismatch| panic!("{mismatch}"));
+    assert!(tally.faults > 1_000 && tally.replies > 1_000, "{tally:?}");
+}
+
+#[test]
 fn assertions_and_strict_arithmetic_fault_where_rust_panics() {
     use checks::checks::{chosen, mixed};
     let outcome = |work: &dyn Fn() -> i64| std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).ok();
@@ -186,7 +205,6 @@ fn mathematical_functions_are_the_same_in_cpp() {
 fn a_sum_of_floats_differs_by_its_order_and_no_more() {
     use ringhold_actor::actor::Actor as _;
     use ringhold_actor::id::{ActorId, Key};
-    use ringhold_actor::plain::Plain;
     use ringhold_tests::differential::random::Random;
     use wide::sums::{Actor, Message, Reply, State};
 
@@ -235,14 +253,16 @@ fn the_code_for_a_gpu_does_the_same() {
         .chain([Subject::of::<keyed::keyed::Actor>(), Subject::of::<checks::checks::Actor>()])
         .chain([Subject::of::<bulky::bulky::Actor>()])
         .collect();
+    let overflows = Subject::of::<overflows::overflows::Actor>();
     let (shipped, random) = (shipped(), programs::subjects());
     let formulas = Subject::of::<formulas::formulas::Actor>();
     let exact = Subject::of::<exact::exact::Actor>();
-    let units: [(Vec<&Subject>, &[&Subject], u32); 5] = [
+    let units: [(Vec<&Subject>, &[&Subject], u32); 6] = [
         (shipped.iter().collect(), &[], 20),
         (own.iter().collect(), &[&sink], 20),
         (vec![&formulas], &[], 400),
         (vec![&exact], &[], 200),
+        (vec![&overflows], &[], 200),
         (random.iter().take(PTX_PROGRAMS).collect(), &[&sink], 20),
     ];
     for (subjects, foreign, sequences) in units {

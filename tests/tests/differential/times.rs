@@ -1,5 +1,7 @@
 //! Every operation of `Timestamp` and `Duration`.
 
+use std::panic::catch_unwind;
+
 use ringhold_actor::time::{Duration, Timestamp};
 
 #[ringhold::actor]
@@ -63,16 +65,18 @@ fn handlers_and_programs_compute_the_same_times() {
     let values = [i64::MIN, -1_500_001, -1, 0, 999, 1_795_608_005_123_456, i64::MAX];
     for (at, stay) in values.into_iter().flat_map(|at| values.map(|stay| (at, stay))) {
         let (at, stay) = (Timestamp::from_micros(at), Duration::from_micros(stay));
-        let expected = [
-            (at + stay).as_millis(),
-            (at - stay - times::GRACE).as_secs(),
-            (at - Timestamp::from_secs(7)).as_millis(),
-            (-stay * 3 + Duration::from_days(1)).as_secs(),
-            (stay / -7).abs().as_micros(),
-            at.max(Timestamp::UNIX_EPOCH).min(Timestamp::from_millis(9)).as_micros(),
-            (stay - Duration::from_hours(2)).max(Duration::ZERO).as_micros(),
-            (stay < Duration::from_mins(5)) as i64 + (at != Timestamp::from_micros(0)) as i64 * 2,
-        ];
-        assert_eq!(times::numbers(at, stay), expected, "{at} {stay}");
+        let expected = catch_unwind(|| {
+            [
+                (at + stay).as_millis(),
+                (at - stay - times::GRACE).as_secs(),
+                (at - Timestamp::from_secs(7)).as_millis(),
+                (-stay * 3 + Duration::from_days(1)).as_secs(),
+                (stay / -7).abs().as_micros(),
+                at.max(Timestamp::UNIX_EPOCH).min(Timestamp::from_millis(9)).as_micros(),
+                (stay - Duration::from_hours(2)).max(Duration::ZERO).as_micros(),
+                (stay < Duration::from_mins(5)) as i64 + (at != Timestamp::from_micros(0)) as i64 * 2,
+            ]
+        });
+        assert_eq!(catch_unwind(|| times::numbers(at, stay)).ok(), expected.ok(), "{at} {stay}");
     }
 }

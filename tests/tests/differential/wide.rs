@@ -51,7 +51,7 @@ pub mod wide {
 
     /// Returns the trace with an event added.
     fn note(trace: u64, what: u64) -> u64 {
-        trace * 31 + what
+        trace.wrapping_mul(31).wrapping_add(what)
     }
 
     fn other(i: u32, by: i32) -> i32 {
@@ -60,8 +60,8 @@ pub mod wide {
 
     impl Row {
         fn mark(&mut self, by: i32) -> u8 {
-            self.marks[by & 3] += 1;
-            self.x += by;
+            self.marks[by & 3] ^= 1;
+            self.x = self.x.wrapping_add(by);
             self.marks[0]
         }
 
@@ -77,7 +77,7 @@ pub mod wide {
             let mut changed = 0u32;
             let before = self.best;
             for i in ctx.threads(0..40i16) {
-                let item = self.items[i] + weights[i & 3] + before;
+                let item = self.items[i].wrapping_add(weights[i & 3]).wrapping_add(before);
                 if item < floor {
                     continue;
                 }
@@ -121,7 +121,7 @@ pub mod wide {
                 let mut sum = by;
                 let first = u64::MAX - below % 100;
                 for i in ctx.threads(first..=u64::MAX) {
-                    sum += i as i64 * by;
+                    sum += (i as i64).wrapping_mul(by);
                 }
                 let mut least = i64::MAX;
                 for i in ctx.threads(i64::MIN..i64::MIN + (below % 90) as i64) {
@@ -144,7 +144,7 @@ pub mod wide {
                     }
                     marked += state.rows[row].mark(by) as u64;
                     let mut twice = state.rows[row];
-                    twice.x *= 2;
+                    twice.x /= 2;
                     state.rows[row] = twice;
                 }
                 state.trace = note(state.trace, marked);
@@ -152,12 +152,12 @@ pub mod wide {
             Message::Grid { row, add } => {
                 let mut most = 0;
                 for i in ctx.threads(0..33) {
-                    state.grid[row & 3][i] += add + i;
+                    state.grid[row & 3][i] ^= add.wrapping_add(i);
                     most = most.max(state.grid[row & 3][i]);
                 }
                 for i in ctx.threads(0..3) {
                     for j in 0..33 {
-                        state.grid[i][j] ^= state.grid[i][32 - j] + (j == 5) as u16;
+                        state.grid[i][j] ^= state.grid[i][32 - j].wrapping_add((j == 5) as u16);
                     }
                 }
                 ctx.send(ctx.id(), Message::Grid { row, add: most });
@@ -192,8 +192,8 @@ pub mod wide {
             Message::Callers { salt } => {
                 let mut mixed = salt;
                 for i in ctx.threads(0u64..50) {
-                    let own = ctx.id().key() * i ^ ctx.now();
-                    mixed ^= if id(i) == ctx.sender() { own } else { own + ctx.sender().key() };
+                    let own = ctx.id().key().wrapping_mul(i) ^ ctx.now();
+                    mixed ^= if id(i) == ctx.sender() { own } else { own.wrapping_add(ctx.sender().key()) };
                 }
                 state.trace = note(state.trace, mixed);
             }
@@ -216,7 +216,7 @@ pub mod wide {
             or |= i & mask;
             and &= i | mask;
             xor ^= i;
-            sum += i * mask;
+            sum += (i & mask == 9) as u8;
             least = least.min(i ^ mask);
             if i % 3 == 0 {
                 most = most.max(i ^ mask);
@@ -235,10 +235,10 @@ pub mod wide {
         let mut all = true;
         let mut odd = state.flag;
         for i in ctx.threads(from..to) {
-            a += i;
-            b += (i as i64 * add) as u32;
-            c += add << (i & 7);
-            least = least.min(i - to);
+            a += i % 3;
+            b += (i as i64).wrapping_mul(add) as u8 as u32;
+            c += if i % 2 == 0 { add >> (i & 7) } else { !add >> (i & 7) };
+            least = least.min(i.wrapping_sub(to));
             most = most.max(add ^ i as i64);
             any |= i == 9;
             all &= i != 12;
@@ -289,7 +289,7 @@ pub mod wide {
                                     if state.next[i] > n || total_of(state.next[i]) > 9 {
                                         break state.next[i];
                                     }
-                                    state.next[i] += n.abs() | 1;
+                                    state.next[i] = state.next[i].wrapping_add(n.wrapping_abs() | 1);
                                 };
                                 state.next[i] = kept >> 1;
                             }
@@ -305,7 +305,7 @@ pub mod wide {
         let value = if steps > 7 {
             let mut sum = found as u64;
             for i in ctx.threads(0..LENGTH) {
-                sum += state.cells[i] as u64;
+                sum += state.cells[i] as u32 as u64;
             }
             sum
         } else {

@@ -12,7 +12,7 @@
 //! | 1 | | the tag |
 //! | 12 | `TO` | the receiving actor: `key` in 8 bytes, `type` in 4 |
 //! | 12 | `FROM` | the sending actor, likewise |
-//! | 4 | `REST` | `len` in 2 bytes, `reason` and `hops` in 1 each |
+//! | 4 | `REST` | `len` in 2 bytes, `reason` with the key's [`Form`] from bit 5 on, and `hops` in 1 each |
 //! | 12 | `NUMBERED` | `from`, `to` and `number` of [`Numbered`]: 2, 2 and 8 bytes |
 //! | 2, 4 or 8 | | the timestamp: a difference from the previous one with `LATER_16` or `LATER_32`, else in full |
 //! | 25 | `TRACED` | the sender's span, and the message's depth in the trace: see [`Header::hops`] |
@@ -21,7 +21,7 @@
 //! With `NEXT`, the message has the same pair of devices as the last numbered message, and the next number. With
 //! neither `NUMBERED` nor `NEXT`, the message has no number.
 
-use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::id::{ActorId, Form, Key, TypeId};
 use ringhold_actor::message::{self, Header, Kind, Reason};
 use ringhold_wire::frame::Head;
 use ringhold_wire::trace::{TRACE_BYTES, TraceContext};
@@ -36,6 +36,7 @@ const NEXT: u8 = 16;
 const LATER_16: u8 = 32;
 const LATER_32: u8 = 64;
 const TRACED: u8 = 128;
+const REASON_BITS: u32 = 5;
 
 /// The maximum encoded size of a message, excluding its payload.
 pub(super) const HEAD_BYTES_MAX: usize = 1 + 12 + 12 + 4 + 12 + 8 + TRACE_BYTES + 1;
@@ -121,7 +122,7 @@ impl Packed {
         }
         let rest = |header: &Header, hops: u8| {
             let ([l0, l1], reason) = (header.len.to_le_bytes(), header.reason().map_or(0, |reason| reason as u8));
-            [l0, l1, reason, hops]
+            [l0, l1, reason | (header.form() as u8) << REASON_BITS, hops]
         };
         if rest(header, envelope.hops) != rest(&before.header, before.hops) {
             head.put(REST, rest(header, envelope.hops));
@@ -245,10 +246,12 @@ impl<'a> Messages<'a> {
         if tag & REST != 0 {
             let [l0, l1, reason, hops] = self.bytes()?;
             let header = &mut self.before.header;
-            *header = match reason {
+            let form = Form::from_u8(reason >> REASON_BITS);
+            *header = match reason ^ (form as u8) << REASON_BITS {
                 0 => header.without_reason(),
                 reason => header.with_reason(Reason::from_u8(reason).ok_or(Wrong::Batch)?),
-            };
+            }
+            .with_form(form);
             (header.len, self.before.hops) = (u16::from_le_bytes([l0, l1]), hops);
         }
         let is_numbered = tag & (NUMBERED | NEXT) != 0;

@@ -324,6 +324,7 @@ fn a_batch_gives_back_what_was_pushed() {
             if random.below(8) == 0 {
                 header = header.creating_nothing();
             }
+            header = header.with_form(ringhold_actor::id::Form::from_u8(random.below(16) as u8));
             number += 1 + random.below(2);
             let numbered = Numbered { from: random.below(2) as u16, to: 3, number };
             let trace = TraceContext { trace: 5, span: 6 };

@@ -134,7 +134,7 @@ impl State {
         if self.is_switching() {
             return Err(Refused::Switching);
         }
-        let is_other = self.deployed_id().is_some_and(|id| !member.types.contains_key(&source_text(&id).0));
+        let is_other = self.deployed_id_for(member).is_some_and(|id| !member.types.contains_key(&source_text(&id).0));
         match self.deployed_revision().filter(|_| is_other).and_then(|number| self.source(number)) {
             Some(source) => Err(Refused::NotDeployed(Box::new(source))),
             None => Ok(()),

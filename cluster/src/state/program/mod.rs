@@ -7,6 +7,7 @@ mod lineage;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ring::digest::{SHA256, digest};
+use ringhold_actor::edition;
 use ringhold_actor::json::{schema_from_text, schema_to_text};
 use ringhold_actor::registry::{ActorType, Registry, SourceText};
 use ringhold_actor::schema::Schema;
@@ -20,6 +21,8 @@ pub use deploy::{Activation, Deployment, NodeTypes, Retraction, SwitchStep};
 pub use lineage::{apply_source, pack_lineage, source_id, unpack_lineage};
 
 const REVISIONS_MAX: usize = 10;
+/// The number of a [`NewRevision`] whose text has today's [meaning](edition).
+const PROPOSED: u32 = u32::MAX;
 /// The limit for all compressed texts, and also for all compressed schemas. Every node rewrites the agreed state whenever it
 /// changes, and a restored state must fit into one entry of the log.
 const COMPRESSED_BYTES_MAX: usize = 1 << 20;
@@ -51,7 +54,7 @@ pub fn sha256_of(text: &str) -> String {
 /// A source file as a node proposes it. The proposer compresses it, because libraries may differ in their output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewRevision {
-    /// The state assigns its number.
+    /// The state assigns its number. Until then that is [`PROPOSED`], or 0 in the log entries of release 0.3.0.
     revision: Revision,
     #[serde(with = "serde_bytes")]
     source: Vec<u8>,
@@ -67,9 +70,16 @@ impl NewRevision {
         Some(NewRevision::new(registry.source_text()?, registry.source_types(), author, at_us))
     }
 
-    /// Returns the description, which has no number yet.
-    pub fn revision(&self) -> &Revision {
-        &self.revision
+    /// Returns the description, whose number is 0.
+    pub fn revision(&self) -> Revision {
+        Revision { number: 0, ..self.revision.clone() }
+    }
+
+    /// Lets a text that release 0.3.0 has proposed keep its arithmetic.
+    pub(super) fn keep_meaning(&mut self) {
+        if std::mem::replace(&mut self.revision.number, PROPOSED) != PROPOSED {
+            keep_meaning(&mut self.revision, &mut self.source);
+        }
     }
 
     fn new(source: &SourceText, types: &[ActorType], author: String, at_us: u64) -> NewRevision {
@@ -81,7 +91,7 @@ impl NewRevision {
         };
         let sha256 = sha256_of(text);
         let revision = Revision {
-            number: 0,
+            number: PROPOSED,
             author,
             at_us,
             file: file.into(),
@@ -101,6 +111,18 @@ impl NewRevision {
         }
         NewRevision { revision, source: compress(text.as_bytes()), schemas, lineage: lineage.clone() }
     }
+}
+
+/// Adds the [note](edition::with_note) to a compressed text of release 0.3.0. A damaged text is reported when it is needed.
+pub(super) fn keep_meaning(revision: &mut Revision, compressed: &mut Vec<u8>) {
+    if let Some(text) = text_of(compressed).map(edition::with_note) {
+        revision.sha256 = sha256_of(&text);
+        *compressed = compress(text.as_bytes());
+    }
+}
+
+fn text_of(compressed: &[u8]) -> Option<String> {
+    String::from_utf8(decompress(compressed)?).ok()
 }
 
 impl State {
@@ -146,7 +168,7 @@ impl State {
 
     /// Returns a kept revision with its text.
     pub fn source(&self, revision: u32) -> Option<RevisionSource> {
-        let text = String::from_utf8(decompress(&self.program.revisions.get(&revision)?.1)?).ok()?;
+        let text = text_of(&self.program.revisions.get(&revision)?.1)?;
         let is_deployed = self.deployed_revision() == Some(revision);
         let lineage = self.lineage(revision).to_vec();
         Some(RevisionSource { revision: self.revision(revision)?, text, is_deployed, lineage })

@@ -298,3 +298,29 @@ fn a_node_with_the_text_of_a_rollback_is_refused_until_it_has_the_lineage() {
     let member = Member { types: [source_text(&id)].into(), ..state.nodes[&1].clone() };
     assert_eq!(state.check_revision(&member), Ok(()));
 }
+
+#[test]
+fn a_text_that_release_0_3_has_proposed_keeps_wrapping_until_it_is_deployed_again() {
+    let of_0_3 = |source| {
+        let new = text(source);
+        NewRevision { revision: new.revision(), ..new }
+    };
+    let mut state = founded();
+    start(&mut state, 1, Some(of_0_3("first")));
+    let noted = edition::with_note("first".into());
+    assert!(edition::wraps(&noted) && !edition::wraps("first"));
+    assert_eq!(
+        state.source(1).map(|source| (source.text, source.revision.sha256)),
+        Some((noted.clone(), sha256_of(&noted)))
+    );
+
+    // The node starts with the stored text, which gets no second note.
+    start(&mut state, 1, Some(text(&noted)));
+    assert_eq!(numbers(&state), [1]);
+    let state_of_0_4 = State::from_bytes(&state.to_bytes().unwrap()).unwrap();
+    assert_eq!(state_of_0_4.source(1).unwrap().text, noted);
+
+    let deploy = activation(&state, 7, "first");
+    activate(&mut state, deploy).unwrap();
+    assert_eq!((state.current_source().unwrap().text, numbers(&state)), ("first".into(), vec![1, 2]));
+}

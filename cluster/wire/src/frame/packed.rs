@@ -15,10 +15,11 @@
 //! | 1 | `KIND` | its [`Kind`] |
 //! | 2 | `LEAPS` | how many numbers before its own belong to messages on other lanes |
 //! | 8 | `HEARD` | the latest timestamp in any answer that the client had received. For [`Kind::Produced`]: its offset minus its number, wrapping |
+//! | 1 | `FORM` | the [`Form`] of the key |
 //! | its length | | the payload |
 
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::id::{ActorId, Form, Key, Recipient, TypeId};
 use ringhold_actor::message::{self, HEADER_BYTES, Header, Kind};
 
 use super::{FLAG_PACKED, FRAME_HEADER_BYTES, FrameError, FrameHeader, client_id};
@@ -32,9 +33,10 @@ const LEN: u8 = 4;
 const KIND: u8 = 8;
 const LEAPS: u8 = 16;
 const HEARD: u8 = 32;
+const FORM: u8 = 64;
 
 /// The most bytes that a message takes without its payload.
-pub(super) const HEAD_BYTES_MAX: usize = 1 + 8 + 4 + 2 + 1 + 2 + 8;
+pub(super) const HEAD_BYTES_MAX: usize = 1 + 8 + 4 + 2 + 1 + 2 + 8 + 1;
 /// The most messages in a frame: a node unpacks a whole frame before it uses any of it.
 pub(super) const MESSAGES_MAX: u32 = 2048;
 
@@ -44,7 +46,7 @@ pub struct ClientMessage {
     /// See [`super`].
     pub number: u64,
     pub heard: Hlc,
-    pub to: ActorId,
+    pub to: Recipient,
     pub len: u16,
     pub kind: Kind,
 }
@@ -58,7 +60,7 @@ impl Default for ClientMessage {
 impl ClientMessage {
     /// The implicit predecessor of a frame's first message.
     pub(super) fn before_frame(mark: u64) -> ClientMessage {
-        let to = ActorId::new(TypeId(0), Key(0));
+        let to = ActorId::new(TypeId(0), Key(0)).into();
         ClientMessage { number: mark, heard: Hlc(0), to, len: 0, kind: Kind::Tell }
     }
 
@@ -83,7 +85,8 @@ impl ClientMessage {
     /// The header that it has in the node, if `session` is the client's number there.
     #[inline(always)]
     fn header(&self, session: u32, hlc: Hlc) -> Header {
-        Header::new(self.kind, self.to, client_id(session, self.number as u32), self.len.into(), hlc)
+        Header::new(self.kind, self.to.id, client_id(session, self.number as u32), self.len.into(), hlc)
+            .with_form(self.to.form)
     }
 }
 
@@ -152,6 +155,9 @@ pub(super) unsafe fn write_head(start: *mut u8, before: &ClientMessage, message:
     if message.heard != before.heard {
         head.put(HEARD, message.heard.0.to_le_bytes());
     }
+    if message.to.form != before.to.form {
+        head.put(FORM, [message.to.form as u8]);
+    }
     head.end()
 }
 
@@ -190,7 +196,7 @@ impl<'a, T: Fn(TypeId) -> TypeId> Messages<'a, T> {
         let mut message = self.before;
         let [tag] = self.bytes()?;
         if tag & KEY != 0 {
-            message.to.key = Key(u64::from_le_bytes(self.bytes()?));
+            message.to.id.key = Key(u64::from_le_bytes(self.bytes()?));
         }
         message.number += 1;
         if tag & !KEY != 0 {
@@ -205,7 +211,7 @@ impl<'a, T: Fn(TypeId) -> TypeId> Messages<'a, T> {
     fn read_rest(&mut self, tag: u8, message: &mut ClientMessage) -> Result<(), FrameError> {
         if tag & TYPE != 0 {
             let sent = TypeId(u32::from_le_bytes(self.bytes()?));
-            message.to.type_id = (self.type_for)(sent);
+            message.to.id.type_id = (self.type_for)(sent);
         }
         if tag & LEN != 0 {
             message.len = u16::from_le_bytes(self.bytes()?);
@@ -220,7 +226,11 @@ impl<'a, T: Fn(TypeId) -> TypeId> Messages<'a, T> {
         if tag & HEARD != 0 {
             message.heard = Hlc(u64::from_le_bytes(self.bytes()?));
         }
-        match tag & !(KEY | TYPE | LEN | KIND | LEAPS | HEARD) {
+        if tag & FORM != 0 {
+            let [form] = self.bytes()?;
+            message.to.form = Form::from_u8(form);
+        }
+        match tag & !(KEY | TYPE | LEN | KIND | LEAPS | HEARD | FORM) {
             0 => Ok(()),
             _ => Err(FrameError::Message),
         }

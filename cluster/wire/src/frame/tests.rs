@@ -6,7 +6,7 @@ use super::*;
 const TO: ActorId = ActorId::new(TypeId(7), Key(8));
 
 fn tell(number: u64, len: u16) -> ClientMessage {
-    ClientMessage { number, heard: Hlc(0), to: TO, len, kind: Kind::Tell }
+    ClientMessage { number, heard: Hlc(0), to: TO.into(), len, kind: Kind::Tell }
 }
 
 fn frames(mut rest: &[u8]) -> Vec<(FrameHeader, &[u8])> {
@@ -39,10 +39,13 @@ fn mixed() -> Vec<(ClientMessage, Vec<u8>)> {
         };
         message.kind = if one_in(7) { Kind::Ask } else { Kind::Tell };
         if one_in(2) {
-            message.to.key = Key(i % 1_000);
+            message.to.id.key = Key(i % 1_000);
         }
         if one_in(11) {
-            message.to.type_id = TypeId(i as u32 % 3 + 1);
+            message.to.id.type_id = TypeId(i as u32 % 3 + 1);
+        }
+        if one_in(13) {
+            message.to.form = ringhold_actor::id::Form::from_u8(i as u8 % 3);
         }
         (message, (0..message.len).map(|byte| byte as u8 ^ i as u8).collect())
     };
@@ -74,7 +77,8 @@ fn a_node_reads_what_a_client_packs() {
         while let Some((one, payload, after)) = message::split_first(rest) {
             let (message, sent) = expected.next().unwrap();
             let from = client_id(3, message.number as u32);
-            assert_eq!(one, Header::new(message.kind, message.to, from, message.len.into(), Hlc(0)));
+            let header = Header::new(message.kind, message.to.id, from, message.len.into(), Hlc(0));
+            assert_eq!(one, header.with_form(message.to.form));
             assert_eq!(payload, sent);
             first.get_or_insert(message.number);
             (last, heard, rest) = (message.number, message.heard, after);
@@ -184,7 +188,10 @@ fn each_kind_of_bad_message_is_named() {
         Err(FrameError::Kind(3))
     );
     assert_eq!(packed(&[tell(1, 17)], &nothing), Err(FrameError::Payload { len: 17, max: 16 }));
-    assert_eq!(packed(&[ClientMessage { to: client_id(0, 1), ..tell(1, 8) }], &nothing), Err(FrameError::Message));
+    assert_eq!(
+        packed(&[ClientMessage { to: client_id(0, 1).into(), ..tell(1, 8) }], &nothing),
+        Err(FrameError::Message)
+    );
     assert_eq!(packed(&[tell(1, 8)], &|_, body| body[0] |= 0x80), Err(FrameError::Message), "an unknown tag");
     assert_eq!(packed(&[tell(1, 8)], &|_, body| _ = body.pop()), Err(FrameError::Overrun));
     assert_eq!(packed(&[tell(1, 8)], &|_, body| body.push(0)), Err(FrameError::Count));

@@ -112,11 +112,11 @@ codes! {
     22 Stopped "stopped" => Error, 422 fault, 5, Useless;
     /// The tenant has exhausted its quota.
     23 OverQuota "over_quota" => Overloaded, 429 overloaded, 5, Safe;
-    /// The key has the same 64-bit hash as the key of another actor.
+    /// The key has the same 64 bits as the key of another actor: both have one hash, or one is a name and the other a number.
     24 KeyCollision "key_collision" => Error, 409 conflict, 5, Useless;
     /// An `assert!` failed, or the handler reached `panic!` or `unreachable!`.
     25 FaultAssertion "fault_assertion" => Fault, 422 fault, 5, Useless;
-    /// The result of a `strict_` method does not fit its type.
+    /// The result of a handler's arithmetic does not fit its type.
     26 FaultOverflow "fault_overflow" => Fault, 422 fault, 5, Useless;
     /// A Python handler raised an exception.
     27 FaultException "fault_exception" => Fault, 422 fault, 5, Useless;

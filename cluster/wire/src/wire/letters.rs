@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::id::{ActorId, Form, TypeId};
 #[cfg(doc)]
 use ringhold_actor::message::Reason;
 use serde::{Deserialize, Serialize};
@@ -112,6 +112,7 @@ pub struct DeadLetter {
     pub reason: u8,
     pub to_type: TypeId,
     pub to_key: Key64,
+    pub to_form: Form,
     pub from_type: TypeId,
     pub from_key: Key64,
     pub payload: Vec<u8>,

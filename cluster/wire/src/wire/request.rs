@@ -1,6 +1,6 @@
 //! Requests from clients to nodes, and the responses other than status.
 
-use ringhold_actor::id::{Key, TypeId};
+use ringhold_actor::id::{Form, Key, TypeId};
 use ringhold_actor::schema::Schema;
 use serde::{Deserialize, Serialize};
 
@@ -319,6 +319,7 @@ pub struct ActorType {
 pub struct ActorState {
     pub type_id: TypeId,
     pub key: Key64,
+    pub form: Form,
     pub device: String,
     pub worker: u32,
     pub handled: u64,

@@ -107,7 +107,7 @@ pub enum FaultKind {
     /// An `assert!` failed, or the handler reached `panic!` or `unreachable!`.
     #[error("failed assertion or panic")]
     Assertion = 5,
-    /// The result of a `strict_` method does not fit its type.
+    /// The result of an operation does not fit its type, or a shift count is out of range.
     #[error("overflow")]
     Overflow = 6,
     /// A handler that was translated from Python raised an exception.
@@ -240,7 +240,7 @@ impl<'a> Context<'a> {
     /// Emits an [event](crate::event), which is a value of this actor's `Reply`. The event answers no ask.
     #[inline(always)]
     pub fn emit<R: Plain>(&mut self, event: R) {
-        let room = self.outbox.reserve_event(self.header.to(), R::SIZE, self.key);
+        let room = self.outbox.reserve_event(self.header.to(), R::SIZE, self.key, self.dice.form());
         // SAFETY: the room has the size of the value.
         unsafe { event.write(room.as_mut_ptr()) };
     }

@@ -11,6 +11,8 @@ pub trait Integer: Copy + Ord {
     const ZERO: Self;
     /// Converts the value to an index. A negative value becomes larger than any array.
     fn as_index(self) -> u64;
+    /// Returns whether this is `MIN / -1`.
+    fn overflows_dividing(self, divisor: Self) -> bool;
     fn wrapping_div(self, divisor: Self) -> Self;
     fn wrapping_rem(self, divisor: Self) -> Self;
     fn wrapping_div_euclid(self, divisor: Self) -> Self;
@@ -24,6 +26,10 @@ macro_rules! integer {
             #[inline(always)]
             fn as_index(self) -> u64 {
                 self as $wide as u64
+            }
+            #[inline(always)]
+            fn overflows_dividing(self, divisor: $type) -> bool {
+                $type::MIN != 0 && self == $type::MIN && divisor == !0
             }
             #[inline(always)]
             fn wrapping_div(self, divisor: $type) -> $type {
@@ -51,6 +57,28 @@ integer!(i8 via i64, i16 via i64, i32 via i64, i64 via i64, u8 via u64, u16 via 
 pub fn index<I: Integer>(index: I, length: u32, line: u32) -> Result<usize, Fault> {
     let wide = index.as_index();
     if wide < u64::from(length) { Ok(wide as usize) } else { Err(Fault { kind: FaultKind::IndexOutOfBounds, line }) }
+}
+
+/// Returns the result of a `checked_` method, or the fault of its overflow.
+#[inline(always)]
+pub fn exact<T>(result: Option<T>, line: u32) -> Result<T, Fault> {
+    result.ok_or_else(|| {
+        std::hint::cold_path();
+        Fault { kind: FaultKind::Overflow, line }
+    })
+}
+
+/// Checks that an integer of this many bits can be shifted by `count`.
+#[inline(always)]
+pub fn shift_count<I: Integer>(count: I, bits: u32, line: u32) -> Result<u32, Fault> {
+    let wide = count.as_index();
+    exact((wide < u64::from(bits)).then_some(wide as u32), line)
+}
+
+/// Checks that the quotient of two integers fits their type, and returns them.
+#[inline(always)]
+pub fn divisible<I: Integer>(a: I, b: I, line: u32) -> Result<(I, I), Fault> {
+    exact((!a.overflows_dividing(b)).then_some((a, b)), line)
 }
 
 #[inline(always)]

@@ -71,8 +71,8 @@ unsafe impl<A: Actor> Plain for Asker<A> {
     fn describe() -> schema::Type {
         ActorId::describe()
     }
-    fn each_asker(&self, see: &mut dyn FnMut(ActorId)) {
-        see(self.0);
+    fn each_asker(&self, see: &mut dyn FnMut(&ActorId)) {
+        see(&self.0);
     }
     #[inline(always)]
     unsafe fn write(&self, to: *mut u8) {
@@ -102,7 +102,7 @@ pub(crate) fn is_waiting(asker: ActorId) -> bool {
 #[cold]
 pub(crate) fn waiting_in<T: Plain>(value: &T) -> Vec<ActorId> {
     let mut found = Vec::new();
-    value.each_asker(&mut |asker| found.extend(Some(asker).filter(|asker| is_waiting(*asker))));
+    value.each_asker(&mut |&asker| found.extend(Some(asker).filter(|asker| is_waiting(*asker))));
     found
 }
 

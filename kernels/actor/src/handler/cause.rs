@@ -13,7 +13,7 @@ use crate::message::Reason;
 pub struct Site {
     /// The line.
     pub line: u32,
-    /// The number of the explicit check within its line, from 1. Zero for a division, an index or a `clamp`.
+    /// The number of the explicit check within its line, from 1. Zero for an operator, an index or a `clamp`.
     pub check: u8,
 }
 
@@ -78,6 +78,7 @@ impl Causes {
         let cause = match (reason, site.check) {
             (Reason::FaultDivisionByZero, _) => "division by zero",
             (Reason::FaultIndexOutOfBounds, _) => "index out of bounds",
+            (Reason::FaultOverflow, 0) => "overflow",
             (Reason::FaultClampBounds, 0) => "clamp with reversed bounds",
             (_, 1..Site::UNKNOWN_CHECK) if reason.is_failed_check() => {
                 &self.checks.iter().find(|(at, _)| *at == site)?.1

@@ -4,7 +4,7 @@
 //! same, and form the seed: the actor's id, its count of handled messages (which checkpoints store), and the bytes of the message.
 //! The generator is SplitMix64 (Steele, Lea and Flood, 2014). `kernels/cuda/random.cuh` is the counterpart for ring kernels.
 
-use crate::id::ActorId;
+use crate::id::{ActorId, Form};
 
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -22,6 +22,12 @@ impl<'a> Dice<'a> {
         Dice { number, payload, position: None }
     }
 
+    /// Returns the form of the actor's key, which is stored with the number of its messages.
+    #[inline(always)]
+    pub(crate) fn form(&self) -> Form {
+        Form::split(self.number).1
+    }
+
     /// Draws the next number for the actor `id`.
     #[inline]
     pub(crate) fn draw(&mut self, id: ActorId) -> u64 {
@@ -33,7 +39,10 @@ impl<'a> Dice<'a> {
 
 fn seed(id: ActorId, number: u64, payload: &[u8]) -> u64 {
     let words = payload.chunks(8).map(|bytes| bytes.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)));
-    [id.key.0, id.type_id.0.into(), number].into_iter().chain(words).fold(0, |seed, word| mix(seed ^ word))
+    [id.key.0, id.type_id.0.into(), Form::split(number).0]
+        .into_iter()
+        .chain(words)
+        .fold(0, |seed, word| mix(seed ^ word))
 }
 
 #[inline]

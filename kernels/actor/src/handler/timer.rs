@@ -4,12 +4,16 @@
 //! delayed message. The handler runs only if the timer is still in the state when the message arrives. So cancelling is reliable
 //! wherever the message is by then, and nothing has to be found and removed. An actor that does not exist has no timers, so such a
 //! message never creates one.
+//!
+//! If the handler faults, the timer stays in the state with the type [`FAILED_TIMERS`]. It is then not set, so that the actor can
+//! start another. A retry of the message sets it again before the handler runs.
 
 use crate::actor::Context;
 use crate::hlc::Hlc;
+use crate::id::reserved::FAILED_TIMERS;
 #[doc(hidden)]
 pub use crate::id::reserved::TIMERS;
-use crate::id::{ActorId, Key};
+use crate::id::{ActorId, Key, TypeId};
 use crate::plain::Plain;
 use crate::schema;
 
@@ -23,7 +27,7 @@ pub struct Timer(ActorId);
 const TIMERS_MAX: u64 = 64;
 
 impl Timer {
-    /// Returns whether this value holds a timer, and has not been cleared to cancel it.
+    /// Returns whether this value holds a timer, which has neither been cancelled nor ended in a fault.
     pub fn is_set(self) -> bool {
         is_timer(self.0)
     }
@@ -47,8 +51,8 @@ unsafe impl Plain for Timer {
     fn describe() -> schema::Type {
         ActorId::describe()
     }
-    fn each_asker(&self, see: &mut dyn FnMut(ActorId)) {
-        see(self.0);
+    fn each_asker(&self, see: &mut dyn FnMut(&ActorId)) {
+        see(&self.0);
     }
     #[inline(always)]
     unsafe fn write(&self, to: *mut u8) {
@@ -80,20 +84,54 @@ pub(crate) fn key_of(now: Hlc, made: u64) -> Key {
 pub(crate) fn is_in<M: Plain>(payload: &[u8]) -> bool {
     let mut is_found = false;
     if let Some(message) = payload.get(..M::SIZE).and_then(M::from_bytes) {
-        message.each_asker(&mut |id| is_found |= is_timer(id));
+        message.each_asker(&mut |&id| is_found |= is_timer(id));
     }
     is_found
+}
+
+/// Returns whether a place in a state holds this timer, set or failed.
+pub(crate) fn holds(place: ActorId, timer: ActorId) -> bool {
+    is_timer(timer) && place.key == timer.key && matches!(place.type_id, TIMERS | FAILED_TIMERS)
 }
 
 /// Returns whether a message contains a timer that the state does not.
 pub fn is_cancelled<S: Plain, M: Plain>(state: &S, message: &M) -> bool {
     let mut cancelled = false;
-    message.each_asker(&mut |timer| {
-        if Timer(timer).is_set() {
+    message.each_asker(&mut |&timer| {
+        if is_timer(timer) {
             let mut kept = false;
-            state.each_asker(&mut |other| kept |= other == timer);
+            state.each_asker(&mut |&place| kept |= holds(place, timer));
             cancelled |= !kept;
         }
     });
     cancelled
+}
+
+/// Sets the failed timers of a message again, because its handler is about to run.
+pub fn resume<S: Plain, M: Plain>(state: &mut S, message: &M) {
+    mark(state, message, TIMERS);
+}
+
+/// Marks the timers of a message whose handler has faulted.
+pub fn fail<S: Plain, M: Plain>(state: &mut S, message: &M) {
+    mark(state, message, FAILED_TIMERS);
+}
+
+fn mark<S: Plain, M: Plain>(state: &mut S, message: &M, mark: TypeId) {
+    let start = std::ptr::from_ref(state).addr();
+    let mut offsets = Vec::new();
+    message.each_asker(&mut |&timer| {
+        if is_timer(timer) {
+            state.each_asker(&mut |place| {
+                if holds(*place, timer) && place.type_id != mark {
+                    offsets.push(std::ptr::from_ref(place).addr().wrapping_sub(start));
+                }
+            });
+        }
+    });
+    for offset in offsets {
+        assert!(offset < size_of::<S>(), "a value contains its timers");
+        // SAFETY: an `ActorId` is at this offset of the state, to which nothing else refers.
+        unsafe { (*std::ptr::from_mut(state).byte_add(offset).cast::<ActorId>()).type_id = mark };
+    }
 }

@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::outbox::Encoded;
 use super::random::Dice;
 use crate::asker::{self, is_waiting};
-use crate::id::{ActorId, Key, TypeId, claim_key};
+use crate::id::reserved::FAILED_TIMERS;
+use crate::id::{ActorId, Form, Key, TypeId, claim_key};
 use crate::log_line::LogLine;
 use crate::message::Header;
 use crate::outbox::{Outbox, RunFlags};
@@ -81,15 +82,22 @@ impl Askers {
 
     /// Calls `see` with each asker and timer of a valid value, including empty ones.
     unsafe fn each(&self, value: *const u8, see: &mut impl FnMut(ActorId)) {
+        // SAFETY: the caller's.
+        unsafe { self.each_place(value.cast_mut(), &mut |place| see(place.read())) }
+    }
+
+    unsafe fn each_place(&self, value: *mut u8, see: &mut impl FnMut(*mut ActorId)) {
         // SAFETY: the value has this layout. Its padding is not read.
         unsafe {
             match self {
-                Askers::Whole => see(value.cast::<ActorId>().read()),
-                Askers::Fields(fields) => fields.iter().for_each(|(at, of)| of.each(value.add(*at as usize), see)),
-                Askers::Items { item, item_bytes, length } => {
-                    (0..*length).for_each(|index| item.each(value.add((index * item_bytes) as usize), see));
+                Askers::Whole => see(value.cast()),
+                Askers::Fields(fields) => {
+                    fields.iter().for_each(|(at, of)| of.each_place(value.add(*at as usize), see))
                 }
-                Askers::Variants(variants) => variants[value.cast::<u32>().read() as usize].each(value, see),
+                Askers::Items { item, item_bytes, length } => {
+                    (0..*length).for_each(|index| item.each_place(value.add((index * item_bytes) as usize), see));
+                }
+                Askers::Variants(variants) => variants[value.cast::<u32>().read() as usize].each_place(value, see),
             }
         }
     }
@@ -161,6 +169,22 @@ impl Layout {
     pub fn is_plain(&self) -> bool {
         self.has_plain_messages() && self.state_askers.is_empty()
     }
+
+    /// Gives the timers of a valid message another type in a valid state.
+    unsafe fn mark_timers(&self, state: *mut u8, payload: *const u8, mark: TypeId) {
+        // SAFETY: the caller's. No handler is running, so nothing else refers to the state.
+        unsafe {
+            self.message_askers.each(payload, &mut |timer| {
+                if self.messages_have_timers && timer::is_timer(timer) {
+                    self.state_askers.each_place(state, &mut |place| {
+                        if timer::holds(*place, timer) {
+                            (*place).type_id = mark;
+                        }
+                    });
+                }
+            });
+        }
+    }
 }
 
 /// How [`Service::Send`] sends.
@@ -221,6 +245,7 @@ services! {
     Zero => zero,
     Equal => equal,
     Pow => pow,
+    PowFits => pow_fits,
     Remainder => remainder,
     // For processors without these instructions.
     Ceil => ceil,
@@ -259,11 +284,18 @@ unsafe extern "C" fn run_guarded(
         of.message_askers.each(payload, &mut |timer| {
             if of.messages_have_timers && timer::is_timer(timer) {
                 let mut is_kept = false;
-                of.state_askers.each(state, &mut |other| is_kept |= other == timer);
+                of.state_askers.each(state, &mut |other| is_kept |= timer::holds(other, timer));
                 is_cancelled |= !is_kept;
             }
         });
-        let ran = if is_cancelled { RunResult::DONE } else { handler(state, message, number, outbox) };
+        let mut ran = RunResult::DONE;
+        if !is_cancelled {
+            of.mark_timers(state, payload, timer::TIMERS);
+            ran = handler(state, message, number, outbox);
+        }
+        if ran != RunResult::DONE {
+            of.mark_timers(state, payload, FAILED_TIMERS);
+        }
         if ran == RunResult::DONE && (!had.is_empty() || outbox.done.any(RunFlags::TAKEN)) {
             asker::settle(header, had, of.state_askers.waiting(state), outbox);
         }
@@ -349,7 +381,7 @@ unsafe extern "C" fn emit(frame: &mut Frame, own: &Layout, value: *const u8, byt
     let ((header, outbox), value, key) = unsafe {
         (frame.parts(), from_raw_parts(value, bytes), from_raw_parts(frame.state.add(own.state_bytes), own.key_bytes))
     };
-    outbox.reserve_event(header.to(), bytes, key).copy_from_slice(value);
+    outbox.reserve_event(header.to(), bytes, key, Form::split(frame.number).1).copy_from_slice(value);
 }
 
 extern "C" fn own_type(header: &Header, outbox: &Outbox) -> u64 {
@@ -422,6 +454,12 @@ unsafe extern "C" fn equal(a: *const u8, b: *const u8, bytes: usize) -> u64 {
 /// The low bits of a power do not depend on the width or the sign of the base.
 extern "C" fn pow(base: u64, exponent: u64) -> u64 {
     base.wrapping_pow(exponent as u32)
+}
+
+/// Returns whether a power is within the limits of a type. The base is signed if `least` is negative.
+extern "C" fn pow_fits(base: u64, exponent: u64, least: i64, greatest: u64) -> u64 {
+    let base = if least < 0 { i128::from(base as i64) } else { base.into() };
+    base.checked_pow(exponent as u32).is_some_and(|power| (least.into()..=greatest.into()).contains(&power)).into()
 }
 
 /// It is exact, so it serves `f32` too.

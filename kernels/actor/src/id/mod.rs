@@ -1,5 +1,6 @@
 //! Identifiers: keys, actor types, actors.
 
+mod form;
 pub mod reserved;
 pub mod tenant;
 mod typed;
@@ -7,6 +8,7 @@ mod typed;
 use std::fmt;
 
 use crate::suggest::excerpt;
+pub use form::{Form, Recipient, UntypedKey};
 pub(crate) use typed::claim_key;
 #[doc(hidden)]
 pub use typed::unpadded;
@@ -18,8 +20,9 @@ pub use typed::{Address, AsKey, FullKey, KeyType, Receiver};
 /// `N14228` are keys and print as themselves. Longer text can be hashed with [`Key::hashed`]; two texts share a key with
 /// probability 2⁻⁶⁴ per pair.
 ///
-/// A packed name is a number too: `A` and 65 are the same key. [`Key::parse`] therefore reads a key from only one of the two,
-/// and asks for a prefix on the other. A type that declares its [`KeyType`] has no such ambiguity.
+/// A packed name is a number too: `A` and 65 have the same bits. A `u64` and the result of [`Key::parse`] also have a [`Form`], so
+/// they never reach the same actor. A bare `Key` reaches whichever actor has its bits. A type that declares its [`KeyType`] has no
+/// such ambiguity.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 #[repr(transparent)]
 pub struct Key(pub u64);
@@ -29,6 +32,8 @@ const NAME: &str = "name:";
 const HASH: &str = "hash:";
 const GROUP: &str = "group:";
 const NAME_BYTES_MAX: usize = 8;
+/// The rule that an invalid name has broken, for errors.
+pub const NAME_RULE: &str = "a name has 1 to 8 bytes, and no control character";
 /// 2³² divided by the golden ratio, which spreads consecutive numbers most evenly (Knuth, TAOCP 3, §6.4), and its inverse.
 const GROUP_FACTOR: u32 = 0x9e37_79b1;
 const GROUP_FACTOR_INVERSE: u32 = 0x0e8b_2f51;
@@ -42,7 +47,7 @@ pub const SHOWN_NAME_BYTES_MAX: usize = NAME.len() + NAME_BYTES_MAX;
 pub type NameBuffer = [u8; SHOWN_NAME_BYTES_MAX];
 
 impl Key {
-    /// Packs up to eight bytes of text, first byte lowest. Returns `None` if the text is empty or longer, or contains a NUL.
+    /// Packs up to eight bytes of text, first byte lowest. Returns `None` if the text is empty or longer, or has a control character.
     pub const fn name(text: &str) -> Option<Key> {
         let bytes = text.as_bytes();
         if bytes.is_empty() || bytes.len() > NAME_BYTES_MAX {
@@ -51,7 +56,7 @@ impl Key {
         let mut packed = 0u64;
         let mut i = 0;
         while i < bytes.len() {
-            if bytes[i] == 0 {
+            if bytes[i] < b' ' {
                 return None;
             }
             packed |= (bytes[i] as u64) << (8 * i);
@@ -71,26 +76,26 @@ impl Key {
     /// # Errors
     /// If the text is not a key. That includes text that could be either a number or a name, or another number (`007`): the error
     /// says how to write each. No two texts without a prefix are the same key.
-    pub fn parse(text: &str) -> Result<Key, String> {
+    pub fn parse(text: &str) -> Result<UntypedKey, String> {
         if let Some(name) = text.strip_prefix(NAME) {
-            return Key::name(name)
-                .ok_or_else(|| format!("`{}` is not a valid name: a name has 1 to 8 bytes", excerpt(name)));
+            return UntypedKey::name(name)
+                .ok_or_else(|| format!("`{}` is not a valid name: {NAME_RULE}", excerpt(name)));
         }
         if let Some(long) = text.strip_prefix(HASH) {
-            return Ok(Key::hashed(long));
+            return Ok(UntypedKey::number(Key::hashed(long).0));
         }
         // Shorter text is a name.
         if let Some(pair) = text.strip_prefix(GROUP).filter(|_| text.len() > NAME_BYTES_MAX) {
             let key = pair
                 .split_once('/')
                 .and_then(|(group, member)| Some(Key::near(group.parse().ok()?, member.parse().ok()?)));
-            return key.ok_or_else(|| {
+            return key.map(|key| UntypedKey::number(key.0)).ok_or_else(|| {
                 let pair = excerpt(pair);
                 format!("`{pair}` is not a valid group and member: write two 32-bit numbers, as in `{GROUP}3/17`")
             });
         }
         if let Some(digits) = text.strip_prefix(NUMBER) {
-            return parse_number(digits);
+            return parse_number(digits).map(|key| UntypedKey::number(key.0));
         }
         if is_digits(text) {
             let key = parse_number(text)?;
@@ -103,12 +108,12 @@ impl Key {
                 ));
             }
             return match key.plain_name() {
-                None => Ok(key),
+                None => Ok(UntypedKey::number(key.0)),
                 Some(name) => Err(ambiguous(text, &format!("name `{name}`"), &key.number(), &format!("{NAME}{name}"))),
             };
         }
         let key = Key::name(text).ok_or_else(|| match text.len() {
-            0..=NAME_BYTES_MAX => "a name has 1 to 8 bytes, and none of them is a NUL".into(),
+            0..=NAME_BYTES_MAX => NAME_RULE.into(),
             len => format!(
                 "`{text}` is {len} bytes: a name has 1 to 8; write `{HASH}{text}` to use its hash",
                 text = excerpt(text)
@@ -118,7 +123,7 @@ impl Key {
             let (number, name) = (key.number(), format!("{NAME}{text}"));
             return Err(ambiguous(text, &format!("number {}", key.0), &name, &number));
         }
-        Ok(key)
+        Ok(UntypedKey { key, form: Form::Name })
     }
 
     /// Returns the bytes as text, if all of it is readable on a terminal.
@@ -145,14 +150,11 @@ impl Key {
     /// The name is written to `buffer`, so nothing is allocated.
     #[inline]
     pub fn shown_name(self, buffer: &mut NameBuffer) -> Option<&str> {
-        let end = SHOWN_NAME_BYTES_MAX - self.0.leading_zeros() as usize / 8;
-        buffer[..NAME.len()].copy_from_slice(NAME.as_bytes());
-        buffer[NAME.len()..].copy_from_slice(&self.0.to_le_bytes());
         // This quickly rejects most numbers.
-        if end < NAME.len() + 2 || buffer[NAME.len()..end].iter().any(u8::is_ascii_control) {
+        if self.0 <= u8::MAX.into() || Form::of_number(self) == Form::Unknown {
             return None;
         }
-        let prefixed = std::str::from_utf8(&buffer[..end]).ok()?;
+        let prefixed = self.prefixed(buffer)?;
         let text = &prefixed[NAME.len()..];
         if is_plain_name(text) {
             return text.chars().nth(1).map(|_| text);
@@ -160,6 +162,14 @@ impl Key {
         // Only a name keeps leading zeros.
         let is_likely = text.len() > SHORT_NAME_BYTES_MAX || text.starts_with('0') && is_digits(text);
         (is_likely && is_readable(text)).then_some(prefixed)
+    }
+
+    /// Returns the bytes as text behind the prefix of names.
+    #[inline]
+    fn prefixed(self, buffer: &mut NameBuffer) -> Option<&str> {
+        buffer[..NAME.len()].copy_from_slice(NAME.as_bytes());
+        buffer[NAME.len()..].copy_from_slice(&self.0.to_le_bytes());
+        str::from_utf8(&buffer[..SHOWN_NAME_BYTES_MAX - self.0.leading_zeros() as usize / 8]).ok()
     }
 
     /// Spreads keys over shards and hash tables: a bijection whose high and low bits are both well mixed.
@@ -229,9 +239,9 @@ pub fn shard_of(key: Key) -> usize {
 impl std::str::FromStr for Key {
     type Err = String;
 
-    /// Calls [`Key::parse`].
+    /// Returns the bits of [`Key::parse`].
     fn from_str(text: &str) -> Result<Key, String> {
-        Key::parse(text)
+        Key::parse(text).map(Key::from)
     }
 }
 
@@ -276,16 +286,13 @@ fn is_plain_name(text: &str) -> bool {
 }
 
 fn ambiguous(text: &str, other: &str, this: &str, that: &str) -> String {
-    format!("`{text}` is ambiguous, because the {other} is the same key: write `{this}` or `{that}`")
+    format!("`{text}` is ambiguous, because the {other} has the same 64 bits: write `{this}` or `{that}`")
 }
 
 /// Writes the key in a form that [`Key::parse`] reads back as the same key.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.shown_name(&mut NameBuffer::default()) {
-            Some(name) => f.pad(name),
-            None => f.pad(&self.number()),
-        }
+        UntypedKey { key: *self, form: Form::Unknown }.fmt(f)
     }
 }
 
@@ -381,10 +388,10 @@ mod tests {
     #[test]
     fn names_and_numbers_in_use_need_no_prefix() {
         for name in ["k", "A", "UA", "9E", "JFK", "m-1", "u:17", "Zoë", "alice", "10:30", "2026-01", "two w"] {
-            assert_eq!(Key::parse(name), Ok(Key::name(name).unwrap()), "{name}");
+            assert_eq!(Key::parse(name).map(Key::from), Ok(Key::name(name).unwrap()), "{name}");
         }
         for number in [0, 1, 7, 10, 42, 49, 64, 500, 1_000, 9_999, 10_000, 12_345, 100_000, 1_000_000, u64::MAX] {
-            assert_eq!(Key::parse(&number.to_string()), Ok(Key(number)), "{number}");
+            assert_eq!(Key::parse(&number.to_string()).map(Key::from), Ok(Key(number)), "{number}");
         }
     }
 
@@ -404,7 +411,8 @@ mod tests {
         says("007", ["7", "name:007"]);
         says("0065", ["number:65", "name:0065"]);
         says("000000000007", ["7", "hash:000000000007"]);
-        assert_eq!(Key::parse("number:65"), Key::parse("name:A"));
+        let [number, name] = ["number:65", "name:A"].map(|text| Key::parse(text).unwrap());
+        assert!(number.key == name.key && number.form.conflicts_with(name.form));
         assert_ne!(Key::parse("name:007"), Key::parse("7"));
         for none in ["", "number:", "number:x", "name:", "a\0b", "99999999999999999999"] {
             assert!(Key::parse(none).is_err(), "{none}");
@@ -415,9 +423,9 @@ mod tests {
     #[test]
     fn no_two_texts_without_a_prefix_are_one_key() {
         let check = |key: Key| {
-            assert_eq!(Key::parse(&key.to_string()), Ok(key), "{key}");
+            assert_eq!(Key::parse(&key.to_string()).map(Key::from), Ok(key), "{key}");
             let name = std::str::from_utf8(&key.0.to_le_bytes()).map(|text| text.trim_end_matches('\0').to_string());
-            let by_name = name.is_ok_and(|name| !is_digits(&name) && Key::parse(&name) == Ok(key));
+            let by_name = name.is_ok_and(|name| !is_digits(&name) && Key::parse(&name).map(Key::from) == Ok(key));
             assert!(!(by_name && Key::parse(&key.0.to_string()).is_ok()), "{key}");
         };
         (0..=u64::from(u16::MAX)).map(Key).for_each(check);
@@ -439,7 +447,7 @@ mod tests {
                 let key = Key::near(group, member);
                 assert_eq!((key.group(), key.member()), (group, member));
                 assert_eq!(shard_of(key), shard_of(Key::near(group, 0)));
-                assert_eq!(Key::parse(&format!("group:{group}/{member}")), Ok(key));
+                assert_eq!(Key::parse(&format!("group:{group}/{member}")).map(Key::from), Ok(key));
             }
         }
         // Devices own ranges of shards, and assign them to their workers round-robin.
@@ -450,12 +458,12 @@ mod tests {
             assert!((90..=110).contains(&in_run) && (90..=110).contains(&in_turn), "{in_run} and {in_turn} of 400");
         }
         assert!(Key::parse("group:3/x").unwrap_err().contains("`group:3/17`"));
-        assert_eq!(Key::parse("group:3"), Ok(Key::name("group:3").unwrap()));
+        assert_eq!(Key::parse("group:3").map(Key::from), Ok(Key::name("group:3").unwrap()));
     }
 
     #[test]
     fn keys_are_shown_as_what_they_most_likely_are() {
-        let shown = |key: &str| Key::parse(key).unwrap().to_string();
+        let shown = |key: &str| Key::parse(key).unwrap().key.to_string();
         for same in ["JFK", "42", "12345", "Zoë", "name:007", "name:00012345", "number:65", "two w"] {
             assert_eq!(shown(same), same);
         }

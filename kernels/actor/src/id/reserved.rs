@@ -1,7 +1,7 @@
 //! The type ids that stand for something other than an actor type.
 //!
 //! These ids are stored and sent, so none may change. Give a new one the next lower number, and add it to [`ALL`]. Ring kernels
-//! repeat two of them, as `answers_type` in `flit.cuh` and `timers_type` in `log_line.cuh`.
+//! repeat three of them, as `answers_type` in `flit.cuh`, and `timers_type` and `failed_timers_type` in `log_line.cuh`.
 
 use super::TypeId;
 
@@ -25,13 +25,17 @@ pub const DEAD_LETTERS: TypeId = TypeId(u32::MAX - 3);
 /// The type of the checkpoint records that store events, and the positions of their consumers.
 pub const EVENTS: TypeId = TypeId(u32::MAX - 4);
 
+/// Marks a timer in a state whose message has faulted. It is not set, but a retry of that message still runs.
+pub const FAILED_TIMERS: TypeId = TypeId(u32::MAX - 5);
+
 /// Every reserved id with its purpose, in descending order.
-pub const ALL: [(TypeId, &str); 6] = [
+pub const ALL: [(TypeId, &str); 7] = [
     (ANSWERS, "answers"),
     (IDEMPOTENCY_KEYS, "timers and idempotency keys"),
     (PRODUCERS, "producers"),
     (DEAD_LETTERS, "dead letters"),
     (EVENTS, "events"),
+    (FAILED_TIMERS, "failed timers"),
     (TypeId::CLIENT, "clients"),
 ];
 

@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-use super::{ActorId, Key, TypeId, fnv1a, is_digits, parse_number};
+use super::{ActorId, Form, Key, Recipient, TypeId, UntypedKey, fnv1a, is_digits, parse_number};
 use crate::actor::{Actor, Fault, FaultKind, Handled};
 use crate::json::TypeNames;
 use crate::schema::Type;
@@ -64,9 +64,9 @@ impl KeyType {
     /// # Errors
     /// If the text is not a key of this type.
     pub fn parse(self, text: &str) -> Result<FullKey, String> {
-        let stored = |text: &str| FullKey { key: Key::hashed(text), of: self, text: text.into() };
+        let stored = |text: &str| FullKey { text: text.into(), ..self.without_text(Key::hashed(text)) };
         match self {
-            KeyType::Untyped => Key::parse(text).map(|key| self.without_text(key)),
+            KeyType::Untyped => Key::parse(text).map(FullKey::from),
             KeyType::U64 if !is_digits(text) => {
                 Err(format!("`{}` is not a number, and the keys of this actor type are `u64`s", excerpt(text)))
             }
@@ -90,11 +90,13 @@ impl KeyType {
     ///
     /// # Errors
     /// If keys are text. A number is not converted, because it may have lost leading zeros, or be a hash.
+    #[inline(always)]
     pub fn number(self, number: u64) -> Result<FullKey, String> {
-        if self.is_stored() {
-            return Err(format!("{number} is a number, and the keys of this actor type are `{self}`: give it as text"));
+        match self {
+            KeyType::Untyped => Ok(UntypedKey::number(number).into()),
+            KeyType::U64 => Ok(self.without_text(Key(number))),
+            _ => Err(format!("{number} is a number, and the keys of this actor type are `{self}`: give it as text")),
         }
-        Ok(self.without_text(Key(number)))
     }
 
     /// Reads a key from a JSON number or string.
@@ -112,13 +114,13 @@ impl KeyType {
     /// Wraps the 64 bits of a key. If the type stores text, that remains unknown.
     #[inline(always)]
     pub const fn without_text(self, key: Key) -> FullKey {
-        FullKey { key, of: self, text: String::new() }
+        FullKey { key, of: self, text: String::new(), form: Form::Unknown }
     }
 
     /// Completes a key with the stored text at the start of `bytes`. If there are too few bytes, the text remains unknown.
     pub fn with_stored(self, key: Key, bytes: &[u8]) -> FullKey {
         let stored = bytes.get(..self.bytes()).unwrap_or_default();
-        FullKey { key, of: self, text: String::from_utf8_lossy(unpadded(stored)).into() }
+        FullKey { text: String::from_utf8_lossy(unpadded(stored)).into(), ..self.without_text(key) }
     }
 
     /// Reads the key that is stored in a state or a message of the type `ty`.
@@ -155,6 +157,15 @@ pub struct FullKey {
     of: KeyType,
     /// Empty if the type stores no text, or the text is unknown.
     text: String,
+    /// Known only for untyped keys.
+    form: Form,
+}
+
+impl From<UntypedKey> for FullKey {
+    #[inline(always)]
+    fn from(UntypedKey { key, form }: UntypedKey) -> FullKey {
+        FullKey { form, ..KeyType::Untyped.without_text(key) }
+    }
 }
 
 impl FullKey {
@@ -181,6 +192,28 @@ impl FullKey {
     /// Returns the key's type.
     pub fn key_type(&self) -> KeyType {
         self.of
+    }
+
+    /// Returns whether an untyped key is a number or a name.
+    pub fn form(&self) -> Form {
+        self.form
+    }
+
+    /// Returns the key with this form, if it is untyped.
+    #[must_use]
+    pub fn with_form(self, form: Form) -> FullKey {
+        if self.of == KeyType::Untyped { FullKey { form, ..self } } else { self }
+    }
+
+    /// Returns the recipient of a message to this key's actor.
+    #[inline(always)]
+    pub fn recipient(&self, of: TypeId) -> Recipient {
+        Recipient { id: ActorId::new(of, self.key), form: self.form }
+    }
+
+    /// Returns the 64 bits with their form.
+    pub fn untyped(&self) -> UntypedKey {
+        UntypedKey { key: self.key, form: self.form }
     }
 
     /// Returns the text of a `Text` or `Uuid` key, if it is known.
@@ -212,6 +245,7 @@ impl FullKey {
         match self.text() {
             Some(text) => text.into(),
             None if self.of.is_stored() => self.key.0.into(),
+            None if self.of == KeyType::Untyped => names.untyped_to_json(self.untyped()),
             None => names.key_to_json(self.of, self.key),
         }
     }
@@ -223,14 +257,14 @@ impl fmt::Display for FullKey {
         match (self.of, self.text()) {
             (_, Some(text)) if text.contains(char::is_control) => f.pad(&text.escape_debug().to_string()),
             (_, Some(text)) => f.pad(text),
-            (KeyType::Untyped, None) => fmt::Display::fmt(&self.key, f),
+            (KeyType::Untyped, None) => fmt::Display::fmt(&self.untyped(), f),
             (KeyType::U64, None) => fmt::Display::fmt(&self.key.0, f),
             (KeyType::Text(_) | KeyType::Uuid, None) => f.pad(&format!("#{}", self.key.0)),
         }
     }
 }
 
-/// A value that names an actor: a `u64` or a [`Key`], or for types with `Text` or `Uuid` keys a string, a [`Text`] or a [`Uuid`].
+/// A value that names an actor: a `u64`, a [`Key`] or an [`UntypedKey`], or for types with `Text` or `Uuid` keys a string, a [`Text`] or a [`Uuid`].
 pub trait AsKey {
     /// Whether the value is text, if that is known at compile time.
     const IS_TEXT: Option<bool>;
@@ -242,13 +276,32 @@ pub trait AsKey {
     fn into_key(self, of: KeyType) -> Result<FullKey, String>;
 }
 
-impl<T: Into<Key>> AsKey for T {
+impl AsKey for u64 {
     const IS_TEXT: Option<bool> = Some(false);
 
     #[inline(always)]
     fn into_key(self, of: KeyType) -> Result<FullKey, String> {
-        let key: Key = self.into();
-        if of.is_stored() { of.number(key.0) } else { Ok(of.without_text(key)) }
+        of.number(self)
+    }
+}
+
+impl AsKey for Key {
+    const IS_TEXT: Option<bool> = Some(false);
+
+    #[inline(always)]
+    fn into_key(self, of: KeyType) -> Result<FullKey, String> {
+        if of.is_stored() { of.number(self.0) } else { Ok(of.without_text(self)) }
+    }
+}
+
+impl AsKey for UntypedKey {
+    const IS_TEXT: Option<bool> = Some(false);
+
+    fn into_key(self, of: KeyType) -> Result<FullKey, String> {
+        if of == KeyType::U64 && self.form == Form::Name {
+            return Err(format!("`{self}` is a name, and the keys of this actor type are `u64`s"));
+        }
+        self.key.into_key(of).map(|key| key.with_form(self.form))
     }
 }
 
@@ -387,10 +440,11 @@ mod tests {
     fn an_untyped_key_that_is_printed_as_a_string_reads_back() {
         let strings = TypeNames::default().with_string_integers();
         for key in (0..40_000).map(Key).chain([Key::hashed("ada@example.com")]) {
-            let key = KeyType::Untyped.without_text(key);
-            let printed = key.to_json(&strings);
+            let printed = KeyType::Untyped.without_text(key).to_json(&strings);
             assert!(printed.is_string());
-            assert_eq!(KeyType::Untyped.of_json(&printed), Ok(key));
+            assert_eq!(KeyType::Untyped.of_json(&printed).map(|read| read.key), Ok(key));
+            let number = KeyType::Untyped.number(key.0).unwrap();
+            assert_eq!(KeyType::Untyped.of_json(&number.to_json(&strings)), Ok(number));
         }
     }
 }

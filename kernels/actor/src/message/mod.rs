@@ -4,7 +4,7 @@ pub mod hlc;
 
 use crate::actor::FaultKind;
 use crate::hlc::Hlc;
-use crate::id::{ActorId, Key, TypeId};
+use crate::id::{ActorId, Form, Key, TypeId};
 
 /// The 40 bytes at the start of every message. The payload follows them.
 ///
@@ -192,8 +192,10 @@ pub enum Reason {
     /// The tenant has exhausted its quota.
     #[error("the tenant has used up its quota")]
     OverQuota = 23,
-    /// The message's key has the same hash as the key of another actor.
-    #[error("another actor's key has the same 64-bit hash: use another key, or delete that actor")]
+    /// The message's key has the same hash as the key of another actor, or one is a name and the other a number with its bytes.
+    #[error(
+        "another actor's key has the same 64 bits, as a hash, a name or a number: use another key, or delete that actor"
+    )]
     KeyCollision = 24,
     /// An `assert!` failed, or the handler reached `panic!` or `unreachable!`.
     #[error("the handler failed an assertion or panicked")]
@@ -295,7 +297,9 @@ pub(crate) fn version_of(reason: u8) -> Option<u32> {
 const TRACED: u8 = 0x80;
 /// The maximum [hop count](Header::hops) of a traced message.
 pub const HOPS_MAX: u8 = 0x1f;
-const _: () = assert!(Reason::ALL.len() < TRACED as usize);
+/// The `reason` of a client's message, its dead letter or an event has the [`Form`] of the actor's key in these bits.
+const FORM_BITS: u8 = 0x60;
+const _: () = assert!(Reason::ALL.len() < 1 << FORM_BITS.trailing_zeros() && (TRACED | HOPS_MAX) & FORM_BITS == 0);
 
 /// The 24 bytes at the start of an `Inspected` payload. State bytes follow them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -363,20 +367,56 @@ impl Header {
 
     /// Returns the reason of an error or a dead letter.
     pub fn reason(&self) -> Option<Reason> {
-        Reason::from_u8(self.reason)
+        Reason::from_u8(self.mark())
+    }
+
+    /// Returns the bits of `reason` that hold a form in this message.
+    #[inline(always)]
+    fn form_bits(&self) -> u8 {
+        let can_have_one =
+            matches!(self.kind(), Some(Kind::Tell | Kind::Ask | Kind::DeadLetter | Kind::Keyed | Kind::Produced));
+        if can_have_one && !self.to().is_client() { FORM_BITS } else { 0 }
+    }
+
+    /// Returns `reason` without the form.
+    #[inline(always)]
+    fn mark(&self) -> u8 {
+        if self.reason == 0 { 0 } else { self.reason & !self.form_bits() }
+    }
+
+    #[inline(always)]
+    fn with_mark(self, mark: u8) -> Header {
+        Header { reason: self.reason & self.form_bits() | mark, ..self }
+    }
+
+    /// Returns the form in which a client has given the receiver's key. An event has that of its emitter.
+    #[inline]
+    pub fn form(&self) -> Form {
+        Form::from_u8((self.reason & self.form_bits()) >> FORM_BITS.trailing_zeros())
+    }
+
+    /// Returns a copy with this form, unless the message can have none.
+    #[must_use]
+    #[inline(always)]
+    pub fn with_form(self, form: Form) -> Header {
+        if form == Form::Unknown && self.reason == 0 {
+            return self;
+        }
+        Header { reason: self.mark() | (form as u8) << FORM_BITS.trailing_zeros() & self.form_bits(), ..self }
     }
 
     /// Returns a copy with a different kind.
     #[must_use]
     #[inline]
     pub fn with_kind(self, kind: Kind) -> Header {
-        Header { kind: kind as u8, ..self }
+        let changed = Header { kind: kind as u8, reason: self.mark(), ..self };
+        if changed.reason == self.reason { changed } else { changed.with_form(self.form()) }
     }
 
     /// Returns a copy with this reason.
     #[must_use]
     pub fn with_reason(self, reason: Reason) -> Header {
-        Header { reason: reason as u8, ..self }
+        self.with_mark(reason as u8)
     }
 
     /// Returns a copy of an error with the number of an error code, for a cause that is no [`Reason`].
@@ -401,7 +441,7 @@ impl Header {
     /// Returns whether the message is [restricted to an existing actor](Header::creating_nothing).
     #[inline]
     pub fn creates_nothing(&self) -> bool {
-        self.reason == Reason::Overloaded as u8
+        self.mark() == Reason::Overloaded as u8
     }
 
     /// Returns, for a traced message, how many others led to it since the trace began. The count is in `reason`, which a tell or
@@ -415,8 +455,7 @@ impl Header {
     /// because some chains of messages never end.
     #[must_use]
     pub fn traced(self, hops: u8) -> Header {
-        let marked = self.reason == 0 && hops <= HOPS_MAX;
-        Header { reason: if marked { TRACED | hops } else { self.reason }, ..self }
+        if self.mark() == 0 && hops <= HOPS_MAX { self.with_mark(TRACED | hops) } else { self }
     }
 
     /// Identifies the message among concurrent ones, by its sender, its receiver and its stamp. It matches `span_of` in
@@ -448,11 +487,11 @@ impl Header {
         version_of(self.reason).filter(|_| self.is(Kind::Reply))
     }
 
-    /// Returns a copy without a reason or any other mark.
+    /// Returns a copy without a reason or any other mark but the form.
     #[must_use]
     #[inline]
     pub fn without_reason(self) -> Header {
-        Header { reason: 0, ..self }
+        self.with_mark(0)
     }
 
     /// Builds the report that tells the node that a tell ended in a fault. It precedes the dead letter, and is an error that
@@ -483,7 +522,7 @@ impl Header {
     /// Returns whether this is a poison message that is being [resent](Header::sent_again).
     #[inline]
     pub fn is_sent_again(&self) -> bool {
-        self.is(Kind::Tell) && self.reason == Reason::Poison as u8
+        self.is(Kind::Tell) && self.mark() == Reason::Poison as u8
     }
 
     /// Returns whether this is an order to stop an actor. The actor's messages to itself, whether queued or timers, are then not

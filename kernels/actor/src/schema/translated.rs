@@ -15,9 +15,14 @@ const SIZED: [&str; 10] =
 /// An inferred dict was named `Dict` and this many hexadecimal digits.
 const HASH_DIGITS: usize = 8;
 
+/// Returns whether a source text was translated from Python.
+pub fn is_translation(text: &str) -> bool {
+    text.starts_with(HEADER)
+}
+
 /// Returns whether a deploy replaces an early translation by a later one.
 pub(super) fn is_upgrade(running: &str, next: &str) -> bool {
-    running.starts_with(HEADER) && !is_later(running) && is_later(next)
+    is_translation(running) && !is_later(running) && is_later(next)
 }
 
 /// Returns whether a source text is a later translation.

@@ -29,7 +29,7 @@ pub unsafe trait Plain: Copy + Send + Sync + 'static {
     fn describe() -> schema::Type;
 
     /// Calls `see` with each [`Asker`](crate::asker::Asker) and timer in the value, including empty ones.
-    fn each_asker(&self, _see: &mut dyn FnMut(ActorId)) {}
+    fn each_asker(&self, _see: &mut dyn FnMut(&ActorId)) {}
 
     /// Writes every field at its offset; padding is left as it was, so callers start from zeros. A NaN is written in its
     /// canonical pattern.
@@ -219,7 +219,7 @@ unsafe impl<T: Plain, const N: usize> Plain for [T; N] {
     fn describe() -> schema::Type {
         schema::Type::Array(Box::new(T::describe()), N as u32)
     }
-    fn each_asker(&self, see: &mut dyn FnMut(ActorId)) {
+    fn each_asker(&self, see: &mut dyn FnMut(&ActorId)) {
         if T::HAS_ASKERS {
             self.iter().for_each(|item| item.each_asker(see));
         }
@@ -300,7 +300,7 @@ unsafe impl<T: Plain> Plain for Option<T> {
         let none = schema::Variant { name: "None".into(), fields: Vec::new() };
         enumeration::<Self>(format!("Option<{}>", T::describe().name()), vec![none, variant::<T>("Some", T::ALIGN)])
     }
-    fn each_asker(&self, see: &mut dyn FnMut(ActorId)) {
+    fn each_asker(&self, see: &mut dyn FnMut(&ActorId)) {
         self.iter().for_each(|held| held.each_asker(see));
     }
     #[inline(always)]
@@ -337,7 +337,7 @@ unsafe impl<T: Plain, E: Plain> Plain for Result<T, E> {
         let name = format!("Result<{}, {}>", T::describe().name(), E::describe().name());
         enumeration::<Self>(name, vec![variant::<T>("Ok", align), variant::<E>("Err", align)])
     }
-    fn each_asker(&self, see: &mut dyn FnMut(ActorId)) {
+    fn each_asker(&self, see: &mut dyn FnMut(&ActorId)) {
         match self {
             Ok(held) => held.each_asker(see),
             Err(held) => held.each_asker(see),
@@ -397,7 +397,7 @@ macro_rules! plain_tuple {
                 let _ = end;
                 schema::Type::Struct(schema::Struct { name, size: Self::SIZE as u32, align: Self::ALIGN as u32, fields })
             }
-            fn each_asker(&self, see: &mut dyn FnMut(ActorId)) {
+            fn each_asker(&self, see: &mut dyn FnMut(&ActorId)) {
                 $(self.$index.each_asker(see);)*
             }
             #[inline(always)]

@@ -145,8 +145,10 @@ fn handler(module: &Module, plan: &Plan) -> Vec<String> {
     if module.threads_per_actor > 1 {
         lines.push("rh::check_wide_context(context);".into());
     }
-    if layout::holds(module, &Ty::Enum(module.message), &|ty| *ty == Ty::Timer) {
+    let has_timers = layout::messages_have_timers(module);
+    if has_timers {
         lines.push("if (rh::is_cancelled(state, message)) return 0;".into());
+        lines.push("rh::mark_timers(state, message, rh::timers_type);".into());
     }
     if !handle.can_fault {
         lines.extend([format!("{call};"), "return 0;".into()]);
@@ -165,6 +167,7 @@ fn handler(module: &Module, plan: &Plan) -> Vec<String> {
     }
     lines.extend([format!("const rh::Fault fault = {call};"), "if (fault != 0) {".into()]);
     lines.extend(undo);
+    lines.extend(has_timers.then(|| "    rh::mark_timers(state, message, rh::failed_timers_type);".into()));
     lines.extend(["}".into(), "return fault;".into()]);
     lines
 }

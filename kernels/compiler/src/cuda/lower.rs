@@ -336,11 +336,13 @@ impl<'a> Lower<'a> {
             }
             ExprKind::Unary(op, value) => {
                 let function = if *op == UnOp::Neg { "neg" } else { "bit_not" };
-                self.pure(function, [&**value])?
+                let operand = self.expr(value)?;
+                let operands = self.fitting(function, vec![operand], [&value.ty], expr);
+                apply(function, &operands)
             }
             ExprKind::Binary(op, left, right) => {
                 let values = self.exprs([&**left, right])?;
-                self.binary(*op, &left.ty, [values[0].clone(), values[1].clone()], right, line(expr.span))
+                self.binary(*op, &left.ty, [values[0].clone(), values[1].clone()], right, expr)
             }
             ExprKind::And(left, right) => self.short_circuit(left, right, "&&")?,
             ExprKind::Or(left, right) => self.short_circuit(left, right, "||")?,
@@ -354,7 +356,7 @@ impl<'a> Lower<'a> {
             ExprKind::AssignOp(op, place, value) => {
                 let (right, target) = self.value_then_place(value, place)?;
                 let left = Value::now(target.text.clone());
-                let result = self.binary(*op, &place.ty, [left, right], value, line(expr.span));
+                let result = self.binary(*op, &place.ty, [left, right], value, expr);
                 self.save(place, &target);
                 self.put(format!("{} = {};", target.text, result.text));
                 Value::unit()
@@ -362,7 +364,7 @@ impl<'a> Lower<'a> {
             ExprKind::Call { function, arguments } => {
                 self.call(*function, arguments, self.undo.is_some_and(|plan| plan.calls_twin(expr)))?
             }
-            ExprKind::Builtin(builtin, arguments) => self.builtin(*builtin, arguments, ty, line(expr.span))?,
+            ExprKind::Builtin(builtin, arguments) => self.builtin(*builtin, arguments, expr)?,
             ExprKind::If { condition, then, otherwise } => self.branch(condition, then, otherwise.as_deref(), ty)?,
             ExprKind::Match { subject, arms } => self.select(subject, arms, ty)?,
             ExprKind::Block(block) => self.block(block)?,

@@ -315,8 +315,10 @@ impl Case {
         let mut code = self.code.to_owned();
         while let (Some(from), Some(to)) = (code.find('«'), code.find('»')) {
             let tokens: TokenStream = actor(&code.replace(['«', '»'], "")).parse().expect("a case is Rust");
-            let errors =
-                compile(TokenStream::new(), tokens, Vec::new()).err().unwrap_or_else(|| panic!("accepted: {code}")).0;
+            let errors = compile(TokenStream::new(), tokens, Vec::new(), crate::overflow::Arithmetic::Strict)
+                .err()
+                .unwrap_or_else(|| panic!("accepted: {code}"))
+                .0;
             let said: Vec<String> = errors.into_iter().map(|error| error.to_string()).collect();
             let advice = said.iter().find_map(|message| suggested(message)).unwrap_or_else(|| panic!("{said:#?}"));
             code.replace_range(from..to + '»'.len_utf8(), &advice);

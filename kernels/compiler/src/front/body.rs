@@ -11,10 +11,13 @@ use super::imports::Imported;
 use super::infer::{Kind, Type, Vars};
 use super::inline::Inline;
 use super::items::kept;
+use super::library;
+use super::sums::Sums;
 use super::tree::{BlockNode, Finish, Node, StatementNode};
 use super::world::{INTS, Named, World};
 use super::{refuse, sugar};
 use crate::ir::{self, Function, Int, Local, LocalInfo, Param, ParamKind, Pass};
+use crate::overflow::Arithmetic;
 
 /// The type that the context expects of an expression.
 #[derive(Clone, Copy)]
@@ -67,6 +70,10 @@ pub struct Checker<'w, 'a> {
     pub imports: Vec<Vec<Imported>>,
     /// Whether the function is in a shared module. `None` for a constant.
     pub is_shared: Option<bool>,
+    /// The arithmetic of the function. The libraries rely on wrapping.
+    arithmetic: Arithmetic,
+    /// Set while the body of a data-parallel loop is being checked.
+    pub sums: Option<Sums>,
 }
 
 pub struct LocalData {
@@ -117,6 +124,9 @@ pub fn check(world: &World, index: usize) -> Checked {
     world.number.replace(signature.number.clone());
     let mut checker = Checker::new(world, signature.result.clone(), signature.owner);
     checker.is_shared = Some(signature.item.shared);
+    if library::is_added(&signature.item.sig.ident) {
+        checker.arithmetic = Arithmetic::Wrapping;
+    }
     let mut params = Vec::new();
     for param in &signature.params {
         let origin = match param.kind {
@@ -162,11 +172,7 @@ pub fn outline(world: &World, index: usize) -> Function {
     let signature = &world.functions[index];
     let final_type = |ty: &Type| world.settle(&Vars::default(), ty).unwrap_or(ir::Ty::Unit);
     let body = ir::Block { statements: Vec::new(), value: None, ty: ir::Ty::Unit };
-    let endless = ir::Expr {
-        ty: ir::Ty::Never,
-        span: signature.item.sig.ident.span(),
-        kind: ir::ExprKind::Loop { label: 0, body },
-    };
+    let endless = ir::Expr::new(ir::Ty::Never, signature.item.sig.ident.span(), ir::ExprKind::Loop { label: 0, body });
     let locals = signature.params.iter().map(|param| LocalInfo {
         ident: param.ident.clone(),
         ty: final_type(&param.ty),
@@ -252,6 +258,17 @@ impl<'w, 'a> Checker<'w, 'a> {
             inline: None,
             imports: Vec::new(),
             is_shared: None,
+            arithmetic: world.arithmetic,
+            sums: None,
+        }
+    }
+
+    /// Returns the arithmetic of the code that is being checked. Expansions wrap, because their counters always fit.
+    pub fn arithmetic(&self) -> Arithmetic {
+        if self.inline.as_ref().is_none_or(|inline| inline.computes_for_user) {
+            self.arithmetic
+        } else {
+            Arithmetic::Wrapping
         }
     }
 

@@ -21,7 +21,7 @@ pub fn method(name: &str, receiver: &Type) -> Option<Method> {
     }
     match receiver {
         Type::Int(int) => {
-            // Only generated code uses this name: see `Checker::checked`.
+            // Only generated code uses this name: see `Checker::integer_method`.
             if name == "__overflowing_mul" {
                 return found(Builtin::OverflowingMul, vec![same()], Type::Bool);
             }
@@ -98,7 +98,6 @@ fn counted(name: &str) -> Option<Builtin> {
     Some(match name {
         "wrapping_shl" => Builtin::WrappingShl,
         "wrapping_shr" => Builtin::WrappingShr,
-        // Arithmetic wraps on every device, so the two are the same.
         "pow" | "wrapping_pow" => Builtin::Pow,
         "rotate_left" => Builtin::RotateLeft,
         "rotate_right" => Builtin::RotateRight,

@@ -1,6 +1,6 @@
 //! Constants: checked like any expression, then folded to a value before anything uses them.
 //!
-//! Here, and only here, arithmetic that overflows is an error, as it is in a `const` of Rust.
+//! Arithmetic that overflows is a compile error, as it is in a `const` of Rust.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -57,7 +57,7 @@ impl Value {
                 unreachable!("a value is of its type")
             }
         };
-        Expr { ty: ty.clone(), span, kind }
+        Expr::new(ty.clone(), span, kind)
     }
 }
 

@@ -59,8 +59,12 @@ impl Checker<'_, '_> {
                 let count = looping.index(quote!(__count), true);
                 (quote!(let mut __count = 0u32;), quote!(__count += 1;), count)
             }
-            "sum" => (quote!(let mut __sum = __neutral(0);), quote!(__sum += __number(__item);), quote!(__sum)),
-            "product" => (quote!(let mut __all = __neutral(1);), quote!(__all *= __number(__item);), quote!(__all)),
+            "sum" => {
+                (quote!(let mut __sum = __neutral(0);), quote!(__exact(__sum += __number(__item));), quote!(__sum))
+            }
+            "product" => {
+                (quote!(let mut __all = __neutral(1);), quote!(__exact(__all *= __number(__item));), quote!(__all))
+            }
             "for_each" => (quote!(), quote!(#given;), quote!(())),
             "fold" => {
                 let first = self.operand(&call.args[0], Hint::None);

@@ -111,7 +111,7 @@ impl Checker<'_, '_> {
         self.fixed_arguments(&call.args, &[], &call.method);
         let span = call.method.span();
         Node::new(Type::Int(Int::U64), at, move |_| {
-            let int = |kind| Box::new(ir::Expr { ty: Ty::Int(Int::U64), span, kind });
+            let int = |kind| Box::new(ir::Expr::new(Ty::Int(Int::U64), span, kind));
             ExprKind::Binary(BinOp::Shr, int(ExprKind::CtxNow), int(ExprKind::Int(LOGICAL_BITS)))
         })
     }

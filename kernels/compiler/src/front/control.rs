@@ -433,7 +433,7 @@ fn joined(join: Join) -> Type {
 
 /// Builds `return value` or `break value` for a unit value: the value is evaluated, and then control leaves.
 fn evaluate_then_exit(value: crate::ir::Expr, exit: ExprKind) -> ExprKind {
-    let exit = crate::ir::Expr { ty: Ty::Never, span: value.span, kind: exit };
+    let exit = crate::ir::Expr::new(Ty::Never, value.span, exit);
     let statements = vec![Statement::Expr(value), Statement::Expr(exit)];
     ExprKind::Block(Block { statements, value: None, ty: Ty::Never })
 }

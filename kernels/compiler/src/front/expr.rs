@@ -295,7 +295,7 @@ impl Checker<'_, '_> {
             match value {
                 Some(nothing) if nothing.ty == Ty::Unit => {
                     let kind = ExprKind::Variant { id, variant, fields: Vec::new() };
-                    let ok = crate::ir::Expr { ty: Ty::Enum(id), span: at.start, kind };
+                    let ok = crate::ir::Expr::new(Ty::Enum(id), at.start, kind);
                     let statements = vec![Statement::Expr(nothing)];
                     ExprKind::Block(Block { statements, value: Some(Box::new(ok)), ty: Ty::Enum(id) })
                 }

@@ -15,6 +15,7 @@
 //! | `__zero()` | the value that zero bytes encode |
 //! | `__neutral(0)`, `__neutral(1)` | the initial value of a sum or a product |
 //! | `__checked(x)` | `x`, with its indexes checked |
+//! | `__exact(x)` | `x`, whose operators overflow as those of the user's code do |
 //! | `__require(x, "cause")` | a fault with this cause, unless `x` is true |
 //! | `__fits(x)`, `__fits(x, "cause")` | an overflow, unless `x` is true |
 //! | `__struct(Date, a, ..)` | a `Decimal` or a time with these fields |
@@ -60,11 +61,18 @@ pub struct Inline {
     /// The loop, and whether its items are values where Rust has references.
     body: Option<(ExprForLoop, bool)>,
     pub checks_indexes: bool,
+    pub computes_for_user: bool,
 }
 
 impl Expansion {
     pub fn new(method: &Ident, at: At) -> Expansion {
-        let inline = Inline { method: method.clone(), closures: Vec::new(), body: None, checks_indexes: false };
+        let inline = Inline {
+            method: method.clone(),
+            closures: Vec::new(),
+            body: None,
+            checks_indexes: false,
+            computes_for_user: false,
+        };
         Expansion { at, lets: Vec::new(), names: Vec::new(), inline }
     }
 
@@ -247,11 +255,7 @@ impl Checker<'_, '_> {
                     // As in Rust, a sum of negative zeros is negative zero.
                     Ty::Float(_) => ExprKind::Float(if value == 0 { -0.0 } else { 1.0 }),
                     Ty::Struct(id) => {
-                        let word = |word: u64| ir::Expr {
-                            ty: Ty::Int(Int::U64),
-                            span: at.start,
-                            kind: ExprKind::Int(word.into()),
-                        };
+                        let word = |word: u64| ir::Expr::new(Ty::Int(Int::U64), at.start, ExprKind::Int(word.into()));
                         ExprKind::Struct { id, fields: vec![(0, word(value)), (1, word(0))] }
                     }
                     _ => ExprKind::Int(value.into()),
@@ -273,6 +277,10 @@ impl Checker<'_, '_> {
             ("__checked", [value]) => {
                 let checking = Inline { checks_indexes: true, ..Inline::clone(&inline) };
                 self.within(Some(Rc::new(checking)), |this| this.expr(value, hint))
+            }
+            ("__exact", [value]) => {
+                let computing = Inline { computes_for_user: true, ..Inline::clone(&inline) };
+                self.within(Some(Rc::new(computing)), |this| this.expr(value, hint))
             }
             _ => return None,
         })

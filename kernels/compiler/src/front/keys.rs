@@ -41,7 +41,7 @@ impl Checker<'_, '_> {
             KeyType::Text(capacity) => BuiltinType::Text(capacity.into()),
             KeyType::Uuid => BuiltinType::Uuid,
             KeyType::Untyped | KeyType::U64 => {
-                let id = ir::Expr { ty: Ty::ActorId, span: at.start, kind: ExprKind::CtxId };
+                let id = ir::Expr::new(Ty::ActorId, at.start, ExprKind::CtxId);
                 return Node::new(Type::Int(Int::U64), at, move |_| ExprKind::IdKey(Box::new(id)));
             }
         };

@@ -13,9 +13,19 @@ use super::world::Named;
 use super::{advice, builtins, math, refuse};
 use crate::faults;
 use crate::ir::{self, Block, Builtin, BuiltinType, ExprKind, Int, Statement, Ty};
+use crate::overflow::Arithmetic;
 
-const DETECT_OVERFLOW: [&str; 6] =
-    ["checked_add", "checked_sub", "checked_mul", "strict_add", "strict_sub", "strict_mul"];
+/// The methods of integers that expand to code.
+const EXPANDED: [&str; 8] = [
+    "checked_add",
+    "checked_sub",
+    "checked_mul",
+    "strict_add",
+    "strict_sub",
+    "strict_mul",
+    "wrapping_div",
+    "wrapping_rem",
+];
 
 impl Checker<'_, '_> {
     pub fn method_call(&mut self, e: &Expr, call: &ExprMethodCall) -> Node {
@@ -63,7 +73,7 @@ impl Checker<'_, '_> {
                 self.check_anyway(&call.args);
                 Node::error(at)
             }
-            Type::Int(_) if DETECT_OVERFLOW.iter().any(|name| call.method == name) => self.checked(place, call, at),
+            Type::Int(_) if EXPANDED.iter().any(|name| call.method == name) => self.integer_method(place, call, at),
             Type::Float(float) if math::is_method_of_floats(&call.method) => self.math_method(*float, place, call, at),
             ty => match builtins::method(&call.method.to_string(), ty) {
                 Some(method) => self.number_method(method, place, call, at),
@@ -100,7 +110,8 @@ impl Checker<'_, '_> {
             };
             ExprKind::Builtin(builtin, arguments)
         });
-        node.pointing_at(call.method.span())
+        let wraps = call.method.to_string().starts_with("wrapping_");
+        node.pointing_at(call.method.span()).computed(if wraps { Arithmetic::Wrapping } else { self.arithmetic() })
     }
 
     fn id_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Node {
@@ -149,7 +160,7 @@ impl Checker<'_, '_> {
                 self.fixed_arguments(&call.args, &[], &call.method);
                 self.require_mutable(&place);
                 Node::new(Type::Unit, at, move |f| {
-                    let taken = ir::Expr { ty: Ty::Timer, span: at.start, kind: ExprKind::TakeAsker(place.finish(f)) };
+                    let taken = ir::Expr::new(Ty::Timer, at.start, ExprKind::TakeAsker(place.finish(f)));
                     ExprKind::Block(Block { statements: vec![Statement::Expr(taken)], value: None, ty: Ty::Unit })
                 })
             }

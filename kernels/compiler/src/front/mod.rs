@@ -8,7 +8,7 @@
 //! | resolve types, constants and signatures | `world`, `layout`, `types`, `consts` |
 //! | check each function and infer its types | `body`, `expr`, `operators`, `places`, `calls`, `methods`, `context`, `control`, `patterns`, `infer` |
 //! | expand built-in methods while doing so | `inline`, `sequences`, `options`, `chains`, `times`, `dates`, `decimals`, `math`, `library`, `validity` |
-//! | order the functions, finish the IR, and check data-parallel loops | `order`, `tree`, `threads` |
+//! | order the functions, finish the IR, and check data-parallel loops | `order`, `tree`, `threads`, `sums` |
 //!
 //! `refuse` reports the constructs outside the subset, and `advice` builds the suggested code.
 
@@ -50,6 +50,7 @@ mod refuse;
 mod sequences;
 pub(crate) mod shared;
 mod sugar;
+mod sums;
 mod texts;
 mod threads;
 mod times;
@@ -77,6 +78,7 @@ pub use self::shared::{Used, wanted};
 use self::world::{INTS, Named, World};
 use crate::ir::{Const, Function, Int, KeyType, Module, ParamKind, Pass, Ty};
 use crate::native::plain_name;
+use crate::overflow::Arithmetic;
 
 /// All errors of a module. If possible, they come with an outline: a module with the same types and signatures, so that code using
 /// the actor gets no further errors.
@@ -87,7 +89,12 @@ pub type Refusal = (syn::Error, Option<Box<Module>>);
 /// # Errors
 /// If the module is not a valid actor. Definite assignment, borrows and the messages of other actor modules are left to rustc, or
 /// to `ringhold-source`.
-pub fn compile(attribute: TokenStream, item: TokenStream, used: Vec<Used>) -> Result<Module, Refusal> {
+pub fn compile(
+    attribute: TokenStream,
+    item: TokenStream,
+    used: Vec<Used>,
+    arithmetic: Arithmetic,
+) -> Result<Module, Refusal> {
     let mut module: ItemMod = syn::parse2(item).map_err(|error| (error, None))?;
     let formers = former::take(&mut module);
     flatten_uses(&mut module);
@@ -105,7 +112,7 @@ pub fn compile(attribute: TokenStream, item: TokenStream, used: Vec<Used>) -> Re
         uses.push(path);
     }
     let errors = Errors::default();
-    let compiled = compile_module(attribute.clone(), &module, &formers, (&shared, &uses), &errors);
+    let compiled = compile_module(attribute.clone(), &module, &formers, (&shared, &uses), arithmetic, &errors);
     match errors.into_result() {
         Ok(()) => Ok(compiled.expect("without errors there is a module")),
         Err(errors) => Err((errors, outline(Some(attribute), &module, (&shared, &uses)).map(Box::new))),
@@ -158,6 +165,7 @@ fn compile_module(
     module: &ItemMod,
     formers: &[(u32, ItemMod)],
     (shared, uses): (&[ItemMod], &[Path]),
+    arithmetic: Arithmetic,
     errors: &Errors,
 ) -> Option<Module> {
     let options = attribute::parse(attribute, errors);
@@ -170,6 +178,7 @@ fn compile_module(
     let threads_per_actor = options.threads_per_actor.unwrap_or(1);
     let mut world = World::new(&mut declared, threads_per_actor, false, errors);
     world.key = options.key.map_or(KeyType::Untyped, |ty| world.key_type(&ty));
+    world.arithmetic = arithmetic;
     let roles = Roles::find(&world, module);
     let consts = consts.iter().filter_map(|item| constant(&world, item)).collect();
     let (functions, order) = functions(&world);

@@ -80,6 +80,7 @@ impl Checker<'_, '_> {
             }
             ExprKind::Unary(UnOp::Neg, operand)
         })
+        .computed(self.arithmetic())
     }
 
     /// Refuses to negate a type that is already known to be unsigned. Other cases are caught when types are final.
@@ -126,7 +127,7 @@ impl Checker<'_, '_> {
                 return Node::error(At::of(e));
             }
         };
-        if assigns { self.assign_op(e, binary, op) } else { self.arithmetic(e, binary, op) }
+        if assigns { self.assign_op(e, binary, op) } else { self.operator(e, binary, op) }
     }
 
     fn logical(&mut self, e: &Expr, binary: &ExprBinary) -> Node {
@@ -141,7 +142,7 @@ impl Checker<'_, '_> {
         })
     }
 
-    fn arithmetic(&mut self, e: &Expr, binary: &ExprBinary, op: BinOp) -> Node {
+    fn operator(&mut self, e: &Expr, binary: &ExprBinary, op: BinOp) -> Node {
         let left = self.operand_of_operator(&binary.left, Hint::None);
         if let Some(time) = self.time_of(&left.ty) {
             return self.time_operator(time, op, left, binary, At::of(e));
@@ -158,7 +159,7 @@ impl Checker<'_, '_> {
             note_division(f, op, &right);
             ExprKind::Binary(op, left, right)
         });
-        node.pointing_at(operator_span(binary))
+        node.pointing_at(operator_span(binary)).computed(self.arithmetic())
     }
 
     /// Requires that the operator exists for these operands, and that they have the same type.

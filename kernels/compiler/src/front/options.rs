@@ -227,8 +227,8 @@ impl Checker<'_, '_> {
         self.expand(expansion, code).for_reference(was_reference)
     }
 
-    /// Checks a method such as `a.checked_add(b)` or `a.strict_add(b)`.
-    pub fn checked(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Node {
+    /// Checks a method such as `a.checked_add(b)`, `a.strict_add(b)` or `a.wrapping_div(b)`.
+    pub fn integer_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Node {
         let (span, name) = (call.method.span(), call.method.to_string());
         if !self.takes(call, 1, "one value") {
             return Node::error(at);
@@ -246,9 +246,12 @@ impl Checker<'_, '_> {
         let mut expansion = Expansion::new(&call.method, at);
         self.name(&mut expansion, "__a", a);
         self.name(&mut expansion, "__b", b);
-        if kind == "strict" {
-            return self.expand(expansion, quote_spanned!(span=> { __fits(#fits); __a.#wrapping(__b) }));
-        }
-        self.expand(expansion, quote_spanned!(span=> if #fits { Some(__a.#wrapping(__b)) } else { None }))
+        let code = match (kind, operation) {
+            ("wrapping", "div") => quote_spanned!(span=> __a / __b),
+            ("wrapping", _) => quote_spanned!(span=> __a % __b),
+            ("strict", _) => quote_spanned!(span=> { __fits(#fits); __a.#wrapping(__b) }),
+            _ => quote_spanned!(span=> if #fits { Some(__a.#wrapping(__b)) } else { None }),
+        };
+        self.expand(expansion, code)
     }
 }

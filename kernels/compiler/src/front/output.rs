@@ -19,9 +19,9 @@ impl Finish<'_, '_> {
         let span = expr.span;
         if let ExprKind::Loop { body, .. } | ExprKind::While { body, .. } | ExprKind::For { body, .. } = &mut expr.kind
         {
-            let has_room = Expr { ty: Ty::Bool, span, kind: ExprKind::CtxHasRoom };
+            let has_room = Expr::new(Ty::Bool, span, ExprKind::CtxHasRoom);
             let kind = self.check(has_room, CheckKind::Assertion, CAUSE.into(), span);
-            body.statements.insert(0, Statement::Expr(Expr { ty: Ty::Unit, span, kind }));
+            body.statements.insert(0, Statement::Expr(Expr::new(Ty::Unit, span, kind)));
         }
     }
 }

@@ -419,13 +419,17 @@ impl Checker<'_, '_> {
                 (place, value)
             }
         };
+        if op == BinOp::Add && self.is_parallel_sum(&place) {
+            return self.add_to_sum(place, value, operator_span(binary), at);
+        }
+        let arithmetic = self.arithmetic();
         self.value_then_place(value, place, |value, place| {
             let node = Node::new(Type::Unit, at, move |f| {
                 let (place, value) = (place.finish(f), value.boxed(f));
                 note_division(f, op, &value);
                 ExprKind::AssignOp(op, place, value)
             });
-            node.pointing_at(operator_span(binary))
+            node.pointing_at(operator_span(binary)).computed(arithmetic)
         })
     }
 }

@@ -18,6 +18,7 @@ fn module(helpers: TokenStream, body: TokenStream) -> syn::Result<Module> {
             }
         },
         Vec::new(),
+        crate::overflow::Arithmetic::Strict,
     )
     .map_err(|(errors, _)| errors)
 }
@@ -121,7 +122,7 @@ fn callees_come_before_callers_and_tell_of_their_faults() {
         quote! {
             fn outer(x: i64) -> i64 { inner(x) + 1 }
             fn inner(x: i64) -> i64 { x / (x - 1) }
-            fn pure(x: i64) -> i64 { x * 3 }
+            fn pure(x: i64) -> i64 { x ^ 3 }
         },
         quote! { state.total = pure(outer(1)); },
     );
@@ -251,7 +252,7 @@ fn a_text_key_is_declared_and_never_becomes_a_bare_id() {
                 pub fn handle(state: &mut State, message: Message, ctx: &mut Context) { #body }
             }
         };
-        compile(quote!(key = #key, name = "probe"), module, Vec::new())
+        compile(quote!(key = #key, name = "probe"), module, Vec::new(), crate::overflow::Arithmetic::Strict)
             .map_err(|(errors, _)| messages(&errors).join("; "))
     };
     let to_itself = quote!(ctx.send(id(ctx.key()), Message::Read););

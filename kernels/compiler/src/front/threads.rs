@@ -21,7 +21,7 @@ use crate::layout::{self, Types};
 
 /// The maximum size of the outer locals that a loop captures. Each thread gets a copy. It matches `kernels/cuda/context.cuh`.
 const LOOP_BYTES_MAX: u64 = 512;
-/// Locals that one loop combines into: eight numbers of eight bytes, as in `kernels/cuda/context.cuh`.
+/// Locals that one loop combines into. `kernels/cuda/context.cuh` has room for twice as many, because each sum of integers needs two.
 const REDUCTIONS_MAX: usize = 8;
 
 const HOW_TO_COMBINE: &str = "`+=`, `|=`, `&=`, `^=`, `x = x.min(..)` or `x = x.max(..)`";
@@ -55,7 +55,8 @@ impl Checker<'_, '_> {
         let Some((from, to, inclusive)) = self.range(&Expr::Range(range.clone())) else {
             return Node::error(at);
         };
-        let (label, local, body) = self.counted_body(counted, from.ty.clone(), Origin::Iteration);
+        let ((label, local, body), sums) =
+            self.collecting_sums(|this| this.counted_body(counted, from.ty.clone(), Origin::Iteration));
         let mut locals: Vec<(Ident, Type)> =
             self.locals.iter().map(|local| (local.ident.clone(), local.ty.clone())).collect();
         if matches!(*counted.pat, syn::Pat::Wild(_)) {
@@ -75,7 +76,7 @@ impl Checker<'_, '_> {
                     body,
                 };
             }
-            let found = Rules::check(f, &locals, label, local, &body);
+            let found = Rules::check(f, &locals, (label, local), sums.locals(), &body);
             if layout_bytes(f, &locals, &found, &from.ty) > LOOP_BYTES_MAX {
                 let rule = format!(
                     "this loop reads more than {LOOP_BYTES_MAX} bytes of local variables, which are copied to every thread: keep \
@@ -83,7 +84,7 @@ impl Checker<'_, '_> {
                 );
                 f.world.errors.at(&At::from(at.start), rule);
             }
-            ExprKind::Threads(Box::new(Threads {
+            let threads = ExprKind::Threads(Box::new(Threads {
                 label,
                 local,
                 from,
@@ -95,7 +96,8 @@ impl Checker<'_, '_> {
                 reads_sender: found.reads_sender,
                 reads_now: found.reads_now,
                 reductions: found.reductions,
-            }))
+            }));
+            sums.around(f, ir::Expr::new(Ty::Unit, at.start, threads))
         })
     }
 
@@ -158,6 +160,8 @@ struct Rules<'b, 'f, 'w, 'a> {
     /// Of the loop itself, and of the loops in its body.
     label: u32,
     labels: HashSet<u32>,
+    /// Each [checked sum](super::sums), with the reduction that checks it and counts towards no limit.
+    sums: Vec<(Local, Local)>,
     accesses: Vec<Access<'b>>,
     /// Reads of locals from outside.
     reads: Vec<(Local, At)>,
@@ -169,8 +173,8 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
     fn check(
         f: &mut Finish<'w, 'a>,
         locals: &'f [(Ident, Type)],
-        label: u32,
-        counter: Local,
+        (label, counter): (u32, Local),
+        sums: Vec<(Local, Local)>,
         body: &'b Block,
     ) -> Found {
         let mut rules = Rules {
@@ -180,6 +184,7 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
             inside: HashSet::from([counter]),
             label,
             labels: HashSet::new(),
+            sums,
             accesses: Vec::new(),
             reads: Vec::new(),
             found: Found::default(),
@@ -462,14 +467,22 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
     // ---- Combining.
 
     fn assign(&mut self, place: &'b Place, value: &'b ir::Expr) {
-        if let ExprKind::Builtin(builtin @ (Builtin::Min | Builtin::Max), arguments) = &value.kind
+        if let ExprKind::Builtin(builtin @ (Builtin::Min | Builtin::Max | Builtin::WrappingAdd), arguments) =
+            &value.kind
             && let ExprKind::Place(receiver) = &arguments[0].kind
             && receiver.root == place.root
             && self.is_whole_local(place)
             && self.is_whole_local(receiver)
         {
             self.expr(&arguments[1]);
-            let by = if *builtin == Builtin::Min { Combine::Min } else { Combine::Max };
+            let by = match builtin {
+                Builtin::Min => Combine::Min,
+                Builtin::Max => Combine::Max,
+                _ if self.sums.iter().any(|(total, _)| *total == place.root) => {
+                    return self.refuse_mixed(place.root, at(place));
+                }
+                _ => Combine::Add,
+            };
             return self.combine(place, by, at(place));
         }
         self.expr(value);
@@ -500,20 +513,21 @@ impl<'b, 'f, 'w, 'a> Rules<'b, 'f, 'w, 'a> {
         self.combine(place, by, operator);
     }
 
+    fn refuse_mixed(&mut self, local: Local, at: At) {
+        let name = self.name(local);
+        self.error(at, format!("`{name}` is already reduced with another operator: use one variable for each"));
+    }
+
     fn combine(&mut self, place: &Place, by: Combine, at: At) {
         let local = place.root;
         match self.found.reductions.iter().find(|reduction| reduction.local == local) {
-            Some(other) if other.by != by => {
-                let advice = format!(
-                    "`{}` is already reduced with another operator: use one variable for each",
-                    self.name(local)
-                );
-                self.error(at, advice);
-            }
+            Some(other) if other.by != by => self.refuse_mixed(local, at),
             Some(_) => {}
             None => {
                 self.found.reductions.push(Reduction { local, by, ty: place.ty.clone() });
-                if self.found.reductions.len() == REDUCTIONS_MAX + 1 {
+                let is_written = |local: Local| self.sums.iter().all(|(_, added)| *added != local);
+                let written = self.found.reductions.iter().filter(|reduction| is_written(reduction.local));
+                if written.count() == REDUCTIONS_MAX + 1 && is_written(local) {
                     let rule =
                         format!("a loop can reduce into at most {REDUCTIONS_MAX} variables: write a second loop");
                     self.error(at, rule);

@@ -59,7 +59,7 @@ fn binary(op: BinOp, left: Node, right: Node, at: At) -> Node {
     })
 }
 
-/// Calls an integer method that cannot fault with these arguments.
+/// Calls an integer method that has no divisor of zero.
 fn builtin(builtin: Builtin, arguments: Vec<Node>, at: At) -> Node {
     Node::new(MICROS, at, move |f| ExprKind::Builtin(builtin, finish_all(arguments, f)))
 }
@@ -133,7 +133,11 @@ impl Checker<'_, '_> {
         let Some(count) = self.fixed_arguments(&call.args, &[("count", MICROS)], name).pop() else {
             return Node::error(at);
         };
-        let micros = if unit == 1 { count } else { binary(BinOp::Mul, count, literal(unit, at), at) };
+        let micros = if unit == 1 {
+            count
+        } else {
+            binary(BinOp::Mul, count, literal(unit, at), at).computed(self.arithmetic())
+        };
         from_micros(time, micros, at)
     }
 
@@ -163,7 +167,9 @@ impl Checker<'_, '_> {
                 let second = Node::new(float.clone(), at, |_| ExprKind::Float(SECOND as f64));
                 binary(BinOp::Div, cast(arguments.remove(0), float, at), second, at)
             }
-            ("abs", Duration) => from_micros(time, builtin(Builtin::Abs, arguments, at), at),
+            ("abs", Duration) => {
+                from_micros(time, builtin(Builtin::Abs, arguments, at).computed(self.arithmetic()), at)
+            }
             _ => {
                 let more = if time == Duration { "`as_secs_f64`, `abs`, " } else { "`date`, " };
                 let known = format!("`as_micros`, `as_millis`, `as_secs`, {more}`min` and `max`");
@@ -182,7 +188,7 @@ impl Checker<'_, '_> {
         let is_difference = op == BinOp::Sub && time == Timestamp && self.time_of(&right.ty) == Some(Timestamp);
         let right = if is_difference { self.micros_of(right) } else { self.time_operand(time, op, right, e) };
         let left = self.micros_of(left);
-        let node = binary(op, left, right, at).pointing_at(operator_span(e));
+        let node = binary(op, left, right, at).pointing_at(operator_span(e)).computed(self.arithmetic());
         if is_comparison(op) { node } else { from_micros(if is_difference { Duration } else { time }, node, at) }
     }
 
@@ -210,7 +216,8 @@ impl Checker<'_, '_> {
 
     pub fn negated_duration(&mut self, duration: Node, at: At) -> Node {
         let micros = self.micros_of(duration);
-        from_micros(Duration, Node::new(MICROS, at, move |f| ExprKind::Unary(UnOp::Neg, micros.boxed(f))), at)
+        let negated = Node::new(MICROS, at, move |f| ExprKind::Unary(UnOp::Neg, micros.boxed(f)));
+        from_micros(Duration, negated.computed(self.arithmetic()), at)
     }
 
     /// Checks the delay of `send_after`, a `u64` of microseconds or a `Duration`. A negative duration is no delay.

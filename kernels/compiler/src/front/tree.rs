@@ -9,8 +9,9 @@ use proc_macro2::Span;
 use super::errors::At;
 use super::infer::{Type, Vars};
 use super::world::World;
-use crate::faults;
 use crate::ir::{Argument, Block, Expr, ExprKind, Function, Local, Pattern, Place, Projection, Statement, Ty};
+use crate::overflow::Arithmetic;
+use crate::{faults, overflow};
 
 /// Makes a piece of IR, once types are final.
 pub type Build<T> = Box<dyn FnOnce(&mut Finish<'_, '_>) -> T>;
@@ -25,6 +26,8 @@ pub struct Node {
     pub was_reference: bool,
     /// The error to report if the value is unused.
     pub must_use: Option<&'static str>,
+    /// Whether an overflow of this operation is a fault.
+    is_strict: bool,
     build: Build<ExprKind>,
 }
 
@@ -154,7 +157,7 @@ impl<'f, 'a> Finish<'f, 'a> {
 
 impl Node {
     pub fn new(ty: Type, at: At, build: impl FnOnce(&mut Finish<'_, '_>) -> ExprKind + 'static) -> Node {
-        Node { ty, at, span: at.start, was_reference: false, must_use: None, build: Box::new(build) }
+        Node { ty, at, span: at.start, was_reference: false, must_use: None, is_strict: false, build: Box::new(build) }
     }
 
     /// Returns a placeholder for an expression whose error was reported.
@@ -165,6 +168,11 @@ impl Node {
     /// Returns the node with a different location.
     pub fn pointing_at(self, span: Span) -> Node {
         Node { span, ..self }
+    }
+
+    /// Returns an operation with the meaning that this arithmetic gives to its overflow.
+    pub fn computed(self, arithmetic: Arithmetic) -> Node {
+        Node { is_strict: arithmetic == Arithmetic::Strict, ..self }
     }
 
     /// Returns the node with [`Node::was_reference`] set as given.
@@ -180,7 +188,9 @@ impl Node {
     pub fn finish(self, f: &mut Finish) -> Expr {
         let ty = f.ty(&self.ty, self.at);
         let kind = (self.build)(f);
-        let mut expr = Expr { ty, span: self.span, kind };
+        let mut expr = Expr::new(ty, self.span, kind);
+        expr.is_strict = self.is_strict && overflow::is_possible(&expr);
+        f.can_fault |= expr.is_strict;
         f.limit_output(&mut expr);
         expr
     }

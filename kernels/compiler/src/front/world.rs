@@ -15,6 +15,7 @@ use super::items::{Declared, FunctionItem, number_of};
 use super::{layout, refuse};
 use crate::ir::{BuiltinType, Enum, Field, Foreign, Int, KeyType, ParamKind, Pass, Struct, Ty, UUID_BYTES, Variant};
 use crate::layout::Types;
+use crate::overflow::Arithmetic;
 
 /// The types that a generic function is copied for.
 pub const INTS: [Int; 8] = [Int::I8, Int::I16, Int::I32, Int::I64, Int::U8, Int::U16, Int::U32, Int::U64];
@@ -70,6 +71,8 @@ pub struct World<'a> {
     pub threads_per_actor: u32,
     /// The actor's declared key, which is set before functions are checked.
     pub key: KeyType,
+    /// It is set before functions are checked too.
+    pub arithmetic: Arithmetic,
     free: HashMap<String, usize>,
     methods: HashMap<(Named, String), usize>,
 }
@@ -154,6 +157,7 @@ impl<'a> World<'a> {
             refused: RefCell::new(declared.refused.clone()),
             threads_per_actor,
             key: KeyType::Untyped,
+            arithmetic: Arithmetic::Strict,
             free: HashMap::new(),
             methods: HashMap::new(),
         };

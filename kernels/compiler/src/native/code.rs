@@ -1,7 +1,7 @@
 //! The functions of a module as Rust.
 //!
 //! The structure of the user's code is kept. Only operations that may differ between devices, or between debug and release, are
-//! rewritten: wrapping arithmetic, masked shifts, and faults. A function that can fault returns a `Result` and is called with `?`.
+//! rewritten: integer arithmetic, and faults. A function that can fault returns a `Result` and is called with `?`.
 
 mod calls;
 mod literals;
@@ -20,7 +20,7 @@ use crate::ir::{
     ParamKind, Pass, Pattern, Place, Projection, Statement, Struct, Threads, Ty, UnOp,
 };
 use crate::undo::Plan;
-use calls::method;
+use calls::arithmetic;
 use literals::{float_literal, int_literal};
 
 pub fn emit(module: &Module, plan: &Plan) -> TokenStream {
@@ -270,14 +270,14 @@ impl Emitter<'_> {
             ExprKind::Unary(op, value) => {
                 let operand = self.operand(value);
                 match (op, &expr.ty) {
-                    (UnOp::Neg, Ty::Int(int)) => method(*int, "wrapping_neg", [self.expr(value)], span),
+                    (UnOp::Neg, Ty::Int(int)) => arithmetic(*int, "neg", [self.expr(value)], expr),
                     (UnOp::Neg, _) => quote_spanned!(span=> -#operand),
                     (UnOp::Not, _) => quote_spanned!(span=> !#operand),
                 }
             }
             ExprKind::Binary(op, left, right) => {
                 let (a, b) = (self.expr(left), self.expr(right));
-                self.binary(*op, &left.ty, a, b, right, span)
+                self.binary(*op, &left.ty, a, b, right, expr)
             }
             ExprKind::And(left, right) => {
                 let (a, b) = (self.operand(left), self.operand(right));
@@ -292,11 +292,11 @@ impl Emitter<'_> {
                 quote_spanned!(span=> #value as #to)
             }
             ExprKind::Assign(place, value) => self.assign(place, value, span),
-            ExprKind::AssignOp(op, place, value) => self.assign_op(*op, place, value, span),
+            ExprKind::AssignOp(op, place, value) => self.assign_op(*op, place, value, expr),
             ExprKind::Call { function, arguments } => {
                 self.call(*function, arguments, self.undo.is_some_and(|plan| plan.calls_twin(expr)), span)
             }
-            ExprKind::Builtin(builtin, arguments) => self.builtin(*builtin, arguments, span),
+            ExprKind::Builtin(builtin, arguments) => self.builtin(*builtin, arguments, expr),
             ExprKind::If { condition, then, otherwise } => {
                 let (condition, then) = (self.operand(condition), self.block(then));
                 let otherwise = otherwise.as_ref().map(|otherwise| {
@@ -498,9 +498,14 @@ pub fn twin_name(function: &Function) -> Ident {
     format_ident!("__undoable_{}", function.ident)
 }
 
+/// Returns the name of a generated local, which no name of the user's can hide.
+fn ours(name: &str) -> Ident {
+    Ident::new(name, Span::mixed_site())
+}
+
 /// The last parameter of a twin.
 pub fn journal() -> Ident {
-    Ident::new("journal", Span::mixed_site())
+    ours("journal")
 }
 
 /// `::core::option::Option::Some`

@@ -206,11 +206,12 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
     });
     let formers = (!module.formers.is_empty()).then(|| formers(module));
     let (key, id) = (types::key_type(module.key), id_function(module.key));
-    let unless_cancelled = layout::holds(module, &Ty::Enum(module.message), &|ty| *ty == Ty::Timer).then(|| {
+    let unless_cancelled = layout::messages_have_timers(module).then(|| {
         quote! {
-            if ::ringhold::rt::is_cancelled(state, &message) {
+            if ::ringhold::rt::timer::is_cancelled(state, &message) {
                 return ::core::result::Result::Ok(());
             }
+            ::ringhold::rt::timer::resume(state, &message);
         }
     });
     quote! {
@@ -328,11 +329,14 @@ fn call_of_handle(module: &Module, handle: &Function, plan: &Plan) -> TokenStrea
     });
     let places: Vec<_> = places.collect();
     let names: Vec<_> = (0..places.len()).map(|number| format_ident!("__kept_{number}")).collect();
+    let fail_timers =
+        layout::messages_have_timers(module).then(|| quote!(::ringhold::rt::timer::fail(state, &message);));
     quote! {
         #(let #names = #places;)*
         let __handled = #call;
         if let ::core::result::Result::Err(__abort) = __handled {
             #(#places = #names;)*
+            #fail_timers
             return ::core::result::Result::Err(ctx.abort(__abort, <Self as ::ringhold::rt::Actor>::CHECKS));
         }
         ::core::result::Result::Ok(())

@@ -216,7 +216,7 @@ fn struct_type(module: &Module, id: usize) -> TokenStream {
     let askers = layout::has_askers(module, &Ty::Struct(id)).then(|| {
         quote! {
             const HAS_ASKERS: bool = true;
-            fn each_asker(&self, see: &mut dyn ::core::ops::FnMut(::ringhold::rt::ActorId)) {
+            fn each_asker(&self, see: &mut dyn ::core::ops::FnMut(&::ringhold::rt::ActorId)) {
                 #(<#types as ::ringhold::rt::Plain>::each_asker(&self.#names, see);)*
             }
         }
@@ -341,7 +341,7 @@ fn enum_type(module: &Module, id: usize) -> TokenStream {
     let askers = layout::has_askers(module, &Ty::Enum(id)).then(|| {
         quote! {
             const HAS_ASKERS: bool = true;
-            fn each_asker(&self, see: &mut dyn ::core::ops::FnMut(::ringhold::rt::ActorId)) {
+            fn each_asker(&self, see: &mut dyn ::core::ops::FnMut(&::ringhold::rt::ActorId)) {
                 match self { #(#askers)* }
             }
         }

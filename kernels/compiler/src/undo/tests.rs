@@ -5,6 +5,7 @@ use quote::quote;
 
 use super::{Plan, Target};
 use crate::front::compile;
+use crate::overflow::Arithmetic;
 
 /// Returns the kept fields, and the size of the journal. Each entry takes eight bytes more than it saves.
 fn saved(target: Target, body: TokenStream) -> (String, u64) {
@@ -16,7 +17,7 @@ fn saved(target: Target, body: TokenStream) -> (String, u64) {
             impl Window {
                 fn push(&mut self, value: u64) {
                     self.items[self.next] = value;
-                    self.next = (self.next + 1) % 1000;
+                    self.next = self.next.wrapping_add(1) % 1000;
                 }
                 fn first(&mut self) -> &mut u64 { &mut self.items[0] }
             }
@@ -26,8 +27,8 @@ fn saved(target: Target, body: TokenStream) -> (String, u64) {
             }
         }
     };
-    let module =
-        compile(quote!(threads_per_actor = 32), item, Vec::new()).unwrap_or_else(|(error, _)| panic!("{error}"));
+    let module = compile(quote!(threads_per_actor = 32), item, Vec::new(), Arithmetic::Strict)
+        .unwrap_or_else(|(error, _)| panic!("{error}"));
     let plan = Plan::of_actor(&module, target);
     let names = plan.kept.iter().map(|kept| kept.fields.iter().map(ToString::to_string).collect::<Vec<_>>().join("."));
     (names.collect::<Vec<_>>().join(" "), plan.journal_bytes())
@@ -42,7 +43,7 @@ fn saves(body: TokenStream, kept: &str, journal_bytes: u64) {
 
 #[test]
 fn writes_after_the_last_check_cost_nothing() {
-    saves(quote!(state.values[at] = value; state.count += 1;), "", 0);
+    saves(quote!(state.values[at] = value; state.count ^= 1;), "", 0);
     saves(quote!(state.window.push(value / at as u64); state.values.fill(0);), "", 0);
     saves(quote!(if at == 0 { state.values[0] = 1; return; } state.count /= at;), "", 0);
     saves(quote!(let mut own = [0; 9]; own[1] = 1; state.values[at] = own[at];), "", 0);
@@ -52,6 +53,7 @@ fn writes_after_the_last_check_cost_nothing() {
 fn small_fields_are_kept_and_an_item_of_a_large_array_costs_the_item() {
     saves(quote!(state.count += 1; state.few[at] = 1; state.values[at] = value;), "few count", 0);
     saves(quote!(state.values[at] = value; state.count /= at;), "", 16);
+    saves(quote!(state.values[at] = value; state.count += 1;), "", 16);
     saves(quote!(state.values.swap(at, value);), "", 16);
     saves(quote!(state.window.push(value); state.window.push(value);), "window.next", 16);
     saves(quote!(let first = state.window.first(); *first = value; state.count /= at;), "", 16);

@@ -3,23 +3,24 @@
 use cranelift_codegen::ir::{InstBuilder, Value};
 use ringhold_actor::actor::FaultKind;
 use ringhold_compiler::faults::CheckKind;
-use ringhold_compiler::ir::{Builtin, Expr, ExprKind, Local};
+use ringhold_compiler::ir::{BinOp, Builtin, Expr, ExprKind, Local};
 
 use super::builder::Builder;
 use super::values::Val;
 
 /// Recognises the operands of `a.saturating_add(b) == a.wrapping_add(b)`, and the same with `sub`.
-pub fn tested_for_overflow<'m>(left: &'m Expr, right: &Expr) -> Option<(Builtin, &'m [Expr])> {
+pub fn tested_for_overflow<'m>(left: &'m Expr, right: &Expr) -> Option<(BinOp, &'m [Expr])> {
     let (ExprKind::Builtin(saturating, operands), ExprKind::Builtin(wrapping, others)) = (&left.kind, &right.kind)
     else {
         return None;
     };
-    let is_pair = matches!(
-        (saturating, wrapping),
-        (Builtin::SaturatingAdd, Builtin::WrappingAdd) | (Builtin::SaturatingSub, Builtin::WrappingSub)
-    );
+    let op = match (saturating, wrapping) {
+        (Builtin::SaturatingAdd, Builtin::WrappingAdd) => BinOp::Add,
+        (Builtin::SaturatingSub, Builtin::WrappingSub) => BinOp::Sub,
+        _ => return None,
+    };
     let are_same = operands.iter().zip(others).all(|(a, b)| variable(a).is_some() && variable(a) == variable(b));
-    (is_pair && are_same).then_some((*saturating, operands))
+    are_same.then_some((op, operands))
 }
 
 fn variable(expr: &Expr) -> Option<Local> {
@@ -43,10 +44,10 @@ impl<'m> Builder<'_, 'm> {
         Some(Val::Zero)
     }
 
-    /// Returns whether the result of a saturating operation is exact.
-    pub fn fits(&mut self, builtin: Builtin, operands: &'m [Expr]) -> Option<Value> {
+    /// Returns whether the result of an operator fits its type.
+    pub fn fits(&mut self, op: BinOp, operands: &'m [Expr]) -> Option<Value> {
         let (a, b) = (self.number(&operands[0])?, self.number(&operands[1])?);
-        let (_, has_wrapped) = self.overflowing(builtin, a, b, &operands[0].ty);
+        let (_, has_wrapped) = self.overflowing(op, a, b, &operands[0].ty);
         Some(self.b.ins().bxor_imm_u(has_wrapped, 1))
     }
 }

@@ -62,20 +62,24 @@ impl<'m> Builder<'_, 'm> {
                 let at = self.spill(&held, &shape);
                 self.pointer(at)
             }
-            K::Unary(op, value) => self.number(value).map(|value| self.unary(*op, value, ty))?,
+            K::Unary(op, value) => {
+                let value = self.number(value)?;
+                self.check_negation(value, expr);
+                self.unary(*op, value, ty)
+            }
             K::Binary(op, left, right) if self.shape(&left.ty).scalar().is_none() => {
                 let ([a, b], shape) = (self.operands([left, right])?, self.shape(&left.ty));
                 let is_equal = self.equal(&a, &b, &shape);
                 self.b.ins().bxor_imm_u(is_equal, i64::from(*op == BinOp::Ne))
             }
             K::Binary(BinOp::Eq, left, right)
-                if let Some((builtin, operands)) = checks::tested_for_overflow(left, right) =>
+                if let Some((op, operands)) = checks::tested_for_overflow(left, right) =>
             {
-                self.fits(builtin, operands)?
+                self.fits(op, operands)?
             }
             K::Binary(op, left, right) => {
                 let operands = (self.number(left)?, self.number(right)?);
-                self.binary(*op, operands, &left.ty, right, line(expr.span))
+                self.operator(*op, operands, &left.ty, right, expr)
             }
             K::And(left, right) => return self.branch(left, ty, |this| this.expr(right), |_| Some(Val::Zero)),
             K::Or(left, right) => {
@@ -88,10 +92,11 @@ impl<'m> Builder<'_, 'm> {
             K::Builtin(builtin, arguments) => {
                 let values: Vec<Value> =
                     arguments.iter().map(|argument| self.number(argument)).collect::<Option<_>>()?;
+                self.check_method(*builtin, &values, arguments, expr);
                 self.builtin(*builtin, &values, arguments, line(expr.span))
             }
             K::Assign(place, value) => return self.assign(place, value),
-            K::AssignOp(op, place, value) => return self.assign_op(*op, place, value, line(expr.span)),
+            K::AssignOp(op, place, value) => return self.assign_op(*op, place, value, expr),
             K::TakeAsker(place) => {
                 let (home, shape) = (self.target(place)?, self.shape(&place.ty));
                 let taken = self.read(&home, &shape);
@@ -222,11 +227,11 @@ impl<'m> Builder<'_, 'm> {
         Some(Val::Zero)
     }
 
-    fn assign_op(&mut self, op: BinOp, place: &'m Place, value: &'m Expr, line: u32) -> Option<Val> {
+    fn assign_op(&mut self, op: BinOp, place: &'m Place, value: &'m Expr, whole: &Expr) -> Option<Val> {
         let (right, home, shape) = (self.number(value)?, self.target(place)?, self.shape(&place.ty));
         let left = self.view(&home);
         let left = self.register(&place.ty, |this, of| this.scalar(&left, of));
-        let result = self.binary(op, (left, right), &place.ty, value, line);
+        let result = self.operator(op, (left, right), &place.ty, value, whole);
         self.write(&home, &Val::Scalar(result), &shape);
         Some(Val::Zero)
     }

@@ -18,6 +18,7 @@ mod facts;
 mod flow;
 mod memory;
 mod numbers;
+mod overflow;
 mod patterns;
 mod places;
 mod shape;
@@ -133,7 +134,7 @@ fn layout_of(module: &Module, declared: &Declared) -> Layout {
         payload_bytes: declared.schema.message.size(),
         state_askers: askers_in(module, &state),
         message_askers: askers_in(module, &message),
-        messages_have_timers: layout::holds(module, &message, &|ty| *ty == Ty::Timer),
+        messages_have_timers: layout::messages_have_timers(module),
     }
 }
 

@@ -152,8 +152,10 @@ impl Builder<'_, '_> {
             WrappingNeg => ins!(self.ineg(a)),
             WrappingShl => ins!(self.ishl(a, b)),
             WrappingShr => self.binary(BinOp::Shr, (a, b), ty, &arguments[1], line),
-            SaturatingAdd | SaturatingSub | SaturatingMul => self.saturating(builtin, a, b, ty),
-            OverflowingMul => self.overflowing(SaturatingMul, a, b, ty).1,
+            SaturatingAdd => self.saturating(BinOp::Add, a, b, ty),
+            SaturatingSub => self.saturating(BinOp::Sub, a, b, ty),
+            SaturatingMul => self.saturating(BinOp::Mul, a, b, ty),
+            OverflowingMul => self.overflowing(BinOp::Mul, a, b, ty).1,
             Pow => {
                 let words = [a, b].map(|value| self.resize(value, UNSIGNED, I64));
                 let power = self.call_for(I64, Service::Pow, &words);
@@ -229,27 +231,27 @@ impl Builder<'_, '_> {
         }
     }
 
-    /// Returns the wrapped result of a saturating operation, and whether it has wrapped.
-    pub fn overflowing(&mut self, builtin: Builtin, a: Value, b: Value, ty: &Ty) -> (Value, Value) {
-        match (builtin, is_signed(ty)) {
-            (Builtin::SaturatingAdd, true) => ins!(self.sadd_overflow(a, b)),
-            (Builtin::SaturatingAdd, false) => ins!(self.uadd_overflow(a, b)),
-            (Builtin::SaturatingSub, true) => ins!(self.ssub_overflow(a, b)),
-            (Builtin::SaturatingSub, false) => ins!(self.usub_overflow(a, b)),
+    /// Returns the wrapped result of an addition, a subtraction or a multiplication, and whether it has wrapped.
+    pub fn overflowing(&mut self, op: BinOp, a: Value, b: Value, ty: &Ty) -> (Value, Value) {
+        match (op, is_signed(ty)) {
+            (BinOp::Add, true) => ins!(self.sadd_overflow(a, b)),
+            (BinOp::Add, false) => ins!(self.uadd_overflow(a, b)),
+            (BinOp::Sub, true) => ins!(self.ssub_overflow(a, b)),
+            (BinOp::Sub, false) => ins!(self.usub_overflow(a, b)),
             (_, true) => ins!(self.smul_overflow(a, b)),
             (_, false) => ins!(self.umul_overflow(a, b)),
         }
     }
 
-    fn saturating(&mut self, builtin: Builtin, a: Value, b: Value, ty: &Ty) -> Value {
+    fn saturating(&mut self, op: BinOp, a: Value, b: Value, ty: &Ty) -> Value {
         let (&Ty::Int(int), of) = (ty, self.type_of(a)) else { unreachable!("only integers saturate") };
-        let ((least, greatest), (result, has_wrapped)) = (int.limits(), self.overflowing(builtin, a, b, ty));
+        let ((least, greatest), (result, has_wrapped)) = (int.limits(), self.overflowing(op, a, b, ty));
         let limit = if is_signed(ty) {
-            let sign = if builtin == Builtin::SaturatingMul { ins!(self.bxor(a, b)) } else { a };
+            let sign = if op == BinOp::Mul { ins!(self.bxor(a, b)) } else { a };
             let is_negative = ins!(self.icmp(IntCC::SignedLessThan, sign, self.zero(of)));
             ins!(self.select(is_negative, self.int(of, least), self.int(of, greatest)))
         } else {
-            self.int(of, if builtin == Builtin::SaturatingSub { least } else { greatest })
+            self.int(of, if op == BinOp::Sub { least } else { greatest })
         };
         ins!(self.select(has_wrapped, limit, result))
     }

@@ -26,7 +26,7 @@ pub struct Slot {
     pub type_id: TypeId,
     /// The type's index in the registry.
     pub type_index: u32,
-    /// Messages handled, faults included.
+    /// Messages handled, faults included, [joined](ringhold_actor::id::Form::join) with the form of its key.
     pub handled: u64,
     /// How many of those messages ended in a fault.
     pub faults: u32,

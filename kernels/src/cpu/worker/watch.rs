@@ -4,6 +4,7 @@ use std::ptr::NonNull;
 use std::sync::atomic::Ordering::Relaxed;
 
 use ringhold_actor::clock::{MonotonicClock, SteadyClock};
+use ringhold_actor::id::Form;
 use ringhold_actor::log_line::LINES_PER_MS;
 use ringhold_actor::message::{Header, Reason};
 use ringhold_actor::outbox::RunFlags;
@@ -172,10 +173,16 @@ impl Worker {
     /// Runs a message that has a mark in its header, or an unexpected length.
     #[cold]
     #[inline(never)]
-    pub(super) fn run_marked(&mut self, slot: NonNull<Slot>, at: NonNull<Header>) {
+    pub(super) fn run_marked(&mut self, mut slot: NonNull<Slot>, at: NonNull<Header>) {
         // SAFETY: as for `run_on`.
-        let (held, header) = unsafe { (slot.as_ref(), at.as_ref()) };
+        let (held, header) = unsafe { (slot.as_mut(), at.as_ref()) };
         let type_index = held.type_index as usize;
+        if header.form().conflicts_with(Form::split(held.handled).1) {
+            // The message was counted, but is not this actor's.
+            held.handled -= 1;
+            return self.not_handled(at, Reason::KeyCollision, None);
+        }
+        held.handled = header.form().join(held.handled);
         if u32::from(header.len) != self.hot[type_index].plain {
             let Some(asker) = self.forwarded_asker(at) else { return self.not_handled(at, Reason::Malformed, None) };
             self.outbox.asker = asker;

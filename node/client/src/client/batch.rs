@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::ActorId;
+use ringhold_actor::id::Recipient;
 use ringhold_actor::id::shard_of;
 use ringhold_actor::message::Kind;
 use ringhold_wire::wire::ASKS_MAX;
@@ -38,7 +38,7 @@ pub trait Messages: Sync {
     fn rows(&self) -> usize;
 
     /// Returns the actor that a message is for, and the message's size in bytes.
-    fn to(&self, row: usize) -> (ActorId, usize);
+    fn to(&self, row: usize) -> (Recipient, usize);
 
     /// Writes a message into `payload`, which is zeroed, in the layout of its type.
     fn write(&self, row: usize, payload: &mut [u8]);

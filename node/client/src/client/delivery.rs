@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
-use ringhold_actor::id::{ActorId, SHARDS, shard_of};
+use ringhold_actor::id::{ActorId, Recipient, SHARDS, shard_of};
 use ringhold_actor::message::{Inspected, Kind, Reason};
 use tokio::time::{Instant, timeout};
 
@@ -62,7 +62,7 @@ impl Delivery {
     }
 
     /// Sends the next tell. If this fails or is cancelled, the tell is not sent.
-    pub async fn tell(&mut self, to: ActorId, payload: &[u8]) -> Result<(), Error> {
+    pub async fn tell(&mut self, to: Recipient, payload: &[u8]) -> Result<(), Error> {
         let shared = self.client.shared();
         shared.check_retained()?;
         if shared.try_tell(to, payload.len(), |room| room.copy_from_slice(payload))?.is_none() {
@@ -74,18 +74,18 @@ impl Delivery {
     }
 
     /// Like [`Delivery::tell`], through the producer whose client this is.
-    pub async fn produce(&mut self, producer: &mut Producer, to: ActorId, payload: &[u8]) -> Result<(), Error> {
+    pub async fn produce(&mut self, producer: &mut Producer, to: Recipient, payload: &[u8]) -> Result<(), Error> {
         let number = producer.send(producer.next_offset(), to, payload).await?;
         self.count(number, to);
         Ok(())
     }
 
-    fn count(&mut self, number: u64, to: ActorId) {
+    fn count(&mut self, number: u64, to: Recipient) {
         let next = self.first + self.sent + self.markers.len() as u64;
         self.markers.extend(next..number);
         self.sent += 1;
         let link = || self.client.shared().outbox.lock().routes.of(to.key);
-        self.shards[shard_of(to.key)].get_or_insert_with(|| (to, link())).0 = to;
+        self.shards[shard_of(to.key)].get_or_insert_with(|| (to.id, link())).0 = to.id;
     }
 
     /// Waits until all tells are durable, and either handled or reported as refused.
@@ -184,7 +184,8 @@ impl Delivery {
         let (shared, mut probes, mut reached) = (self.client.shared(), Vec::new(), true);
         for to in actors {
             let write = |offset: &mut [u8]| offset.copy_from_slice(&Inspected::NO_BYTES.to_le_bytes());
-            let ticket = shared.when_room(|| shared.try_ask_as(Kind::Inspect, *to, 4, Extra::default(), write)).await?;
+            let ticket =
+                shared.when_room(|| shared.try_ask_as(Kind::Inspect, (*to).into(), 4, Extra::default(), write)).await?;
             let (client, deadline) = (self.client.clone(), Instant::now() + limit);
             probes.push(Asked { client, ticket: Some(ticket), deadline, limit });
         }

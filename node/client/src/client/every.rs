@@ -266,7 +266,7 @@ impl Outbox {
 impl Shared {
     /// Pushes all messages of a broadcast, which may exceed [`OUTBOX_BYTES_MAX`]. Returns `None` if a link is already full.
     fn push_broadcast(&self, of: TypeId, payload: &[u8]) -> Result<Option<Sent>, Error> {
-        let receiver = |shard: u16| ActorId::new(of, Key::of_broadcast(shard.into()));
+        let receiver = |shard: u16| ActorId::new(of, Key::of_broadcast(shard.into())).into();
         let mut outbox = self.outbox.lock();
         for (link, shard) in outbox.first_shards() {
             if !outbox.has_room(link, receiver(shard), payload.len()) {

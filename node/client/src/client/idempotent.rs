@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ringhold_actor::actor::MessageOf;
-use ringhold_actor::id::{ActorId, AsKey, FullKey, Key, TypeId};
+use ringhold_actor::id::{ActorId, AsKey, FullKey, Key, Recipient, TypeId};
 use ringhold_actor::message::Kind;
 use ringhold_actor::schema::Schema;
 use ringhold_actor::tenant::Tenant;
@@ -73,7 +73,12 @@ impl Idempotent {
     }
 
     /// Like [`Idempotent::ask`], with the arguments of [`Client::ask_raw`].
-    pub fn ask_raw<'a>(&'a self, to: ActorId, payload: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, AskError>> {
+    pub fn ask_raw<'a>(
+        &'a self,
+        to: impl Into<Recipient>,
+        payload: &'a [u8],
+    ) -> BoxFuture<'a, Result<Vec<u8>, AskError>> {
+        let to: Recipient = to.into();
         Box::pin(async move {
             let name = raw_name(to);
             self.send(Kind::Ask, to, payload.to_vec(), &name).await?.reply(&name, |reply| Ok(reply.to_vec())).await
@@ -81,11 +86,12 @@ impl Idempotent {
     }
 
     /// Like [`Idempotent::tell`], with the arguments of [`Client::tell_raw`].
-    pub fn tell_raw<'a>(&'a self, to: ActorId, payload: &'a [u8]) -> BoxFuture<'a, Result<(), AskError>> {
+    pub fn tell_raw<'a>(&'a self, to: impl Into<Recipient>, payload: &'a [u8]) -> BoxFuture<'a, Result<(), AskError>> {
+        let to: Recipient = to.into();
         Box::pin(async move { self.send_tell(to, payload.to_vec(), &raw_name(to)).await })
     }
 
-    fn encode<M: MessageOf>(&self, key: impl AsKey, message: M) -> Result<(FullKey, ActorId, Vec<u8>), Error> {
+    fn encode<M: MessageOf>(&self, key: impl AsKey, message: M) -> Result<(FullKey, Recipient, Vec<u8>), Error> {
         let (key, mut payload) = (full_key::<M, _>(key)?, vec![0; M::PAYLOAD_BYTES]);
         write_message(&key, &message, &mut payload);
         let to = self.client.typed::<M>(&key)?;
@@ -107,9 +113,9 @@ impl Idempotent {
         // No user's key begins with a control character.
         let prefix = [&[0][..], &digest(Tenant::DEFAULT, ActorId::default(), self.key.as_bytes())].concat();
         let rows = (0..messages.rows()).map(|row| encode_row(messages, row));
-        let hash = batch_hash(kind, schema, rows);
+        let hash = batch_hash(kind, schema, rows.map(|(to, message)| (to.id, message)));
         let holder = Key(u64::from_le_bytes(*prefix.last_chunk().expect("a digest has 16 bytes")));
-        let holder = ActorId::new(schema.type_id(), holder);
+        let holder = Recipient::from(ActorId::new(schema.type_id(), holder));
         self.claim(holder, &prefix, hash, began).await?;
         // The rows are on other devices, so a crash could otherwise keep them and lose the claim.
         let of_holder = shards_of([holder.key].into_iter());
@@ -130,7 +136,7 @@ impl Idempotent {
     }
 
     /// Stores the hash of a batch under its key, in the shard of `holder`.
-    async fn claim(&self, holder: ActorId, key: &[u8], hash: BatchHash, began: Instant) -> Result<(), AskError> {
+    async fn claim(&self, holder: Recipient, key: &[u8], hash: BatchHash, began: Instant) -> Result<(), AskError> {
         let mut asked = self.push(Trailer { key, kind: CLAIM }, holder, hash.into(), began, &batch_name).await?;
         match asked.reply(&batch_name, |_| Ok(())).await {
             Err(error) if error.code() == Code::IdempotencyKeyReused => Err(refusal(error.code(), OTHER_BATCH).into()),
@@ -166,7 +172,7 @@ impl Idempotent {
         }
     }
 
-    async fn send_tell(&self, to: ActorId, payload: Vec<u8>, name: &impl Fn() -> String) -> Result<(), AskError> {
+    async fn send_tell(&self, to: Recipient, payload: Vec<u8>, name: &impl Fn() -> String) -> Result<(), AskError> {
         let (began, lost_before) = (Instant::now(), self.client.stats().unconfirmed);
         self.send(Kind::Tell, to, payload, name).await?.reply(name, |_| Ok(())).await?;
         self.commit(to.type_id, &shards_of([to.key].into_iter()), (began, lost_before), name).await
@@ -197,7 +203,7 @@ impl Idempotent {
     async fn send(
         &self,
         kind: Kind,
-        to: ActorId,
+        to: Recipient,
         payload: Vec<u8>,
         name: &impl Fn() -> String,
     ) -> Result<Asked, AskError> {
@@ -210,7 +216,7 @@ impl Idempotent {
     async fn push(
         &self,
         trailer: Trailer<'_>,
-        to: ActorId,
+        to: Recipient,
         mut payload: Vec<u8>,
         began: Instant,
         name: &impl Fn() -> String,
@@ -225,7 +231,7 @@ impl Idempotent {
     }
 }
 
-fn encode_row(messages: &(dyn Messages + Sync), row: usize) -> (ActorId, Vec<u8>) {
+fn encode_row(messages: &(dyn Messages + Sync), row: usize) -> (Recipient, Vec<u8>) {
     let (to, size) = messages.to(row);
     let mut payload = vec![0; size];
     messages.write(row, &mut payload);
@@ -236,6 +242,6 @@ fn batch_name() -> String {
     "the device that stores the batch's idempotency key".into()
 }
 
-fn raw_name(to: ActorId) -> impl Fn() -> String {
+fn raw_name(to: Recipient) -> impl Fn() -> String {
     move || format!("{to:?}")
 }

@@ -71,7 +71,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ringhold_actor::actor::{Actor, MessageOf};
-use ringhold_actor::id::{ActorId, AsKey, FullKey};
+use ringhold_actor::id::{AsKey, FullKey, Recipient};
 use ringhold_wire::backoff::Backoff;
 use ringhold_wire::network::{BoxFuture, Network, RealNetwork, joined};
 use ringhold_wire::tls::{self, Files, Identity, Role};
@@ -349,7 +349,7 @@ impl Client {
             Ok(key) => key,
             Err(error) => return Tell { later: Some(Box::pin(std::future::ready(Err(error)))), messages: PhantomData },
         };
-        let to = ActorId::new(M::Actor::TYPE, key.key);
+        let to = key.recipient(M::Actor::TYPE);
         let pushed = match self.is_registered::<M>() {
             true => self.shared().push_tell(to, M::PAYLOAD_BYTES, |payload| write_message(&key, &message, payload)),
             false => Pushed::Not,
@@ -370,7 +370,8 @@ impl Client {
 
     /// Like [`Client::tell`], for an actor type known only by its schema. `payload` is a message in that type's layout.
     /// A `Text` or `Uuid` key must have been [written](FullKey::write) to it.
-    pub fn tell_raw<'a>(&'a self, to: ActorId, payload: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
+    pub fn tell_raw<'a>(&'a self, to: impl Into<Recipient>, payload: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
+        let to: Recipient = to.into();
         Box::pin(async move {
             let shared = self.shared();
             let told = shared.when_room(|| shared.try_tell(to, payload.len(), |room| room.copy_from_slice(payload)));
@@ -437,10 +438,11 @@ impl Client {
     /// type's layout.
     pub fn ask_raw<'a>(
         &'a self,
-        to: ActorId,
+        to: impl Into<Recipient>,
         payload: &'a [u8],
         deadline: Duration,
     ) -> BoxFuture<'a, Result<Vec<u8>, AskError>> {
+        let to: Recipient = to.into();
         Box::pin(async move {
             let name = || format!("{to:?}");
             let mut asked =
@@ -521,16 +523,16 @@ impl Client {
     }
 
     /// Returns the id of an actor whose type this client has registered.
-    fn typed<M: MessageOf>(&self, key: &FullKey) -> Result<ActorId, Error> {
+    fn typed<M: MessageOf>(&self, key: &FullKey) -> Result<Recipient, Error> {
         if !self.is_registered::<M>() {
             return Err(Error::NotRegistered { name: M::Actor::NAME });
         }
-        Ok(ActorId::new(M::Actor::TYPE, key.key))
+        Ok(key.recipient(M::Actor::TYPE))
     }
 
     async fn push_ask(
         &self,
-        to: ActorId,
+        to: Recipient,
         size: usize,
         limit: Duration,
         write: impl Fn(&mut [u8]),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::id::{Recipient, TypeId};
 use ringhold_actor::message::Kind;
 use ringhold_wire::frame::ClientMessage;
 use ringhold_wire::trace::TRACE_BYTES;
@@ -114,7 +114,7 @@ impl Outbox {
     pub fn push(
         &mut self,
         index: usize,
-        (to, size): (ActorId, usize),
+        (to, size): (Recipient, usize),
         kind: Kind,
         heard: Hlc,
         said: CallerTrace,
@@ -157,7 +157,7 @@ impl Outbox {
     pub fn push_produced(
         &mut self,
         index: usize,
-        to: (ActorId, usize),
+        to: (Recipient, usize),
         offset: u64,
         write: impl FnOnce(&mut [u8]),
     ) -> bool {
@@ -167,7 +167,7 @@ impl Outbox {
 
     /// Pushes a trace marker if the next message is traced. Returns that message's number.
     #[inline(always)]
-    fn begin(&mut self, index: usize, to: ActorId, said: CallerTrace) -> u64 {
+    fn begin(&mut self, index: usize, to: Recipient, said: CallerTrace) -> u64 {
         let number = self.pushed + 1;
         let unsent = &mut self.links[index].unsent;
         if unsent.frames.is_empty() {
@@ -180,7 +180,7 @@ impl Outbox {
     }
 
     #[cold]
-    fn say(&mut self, index: usize, to: ActorId, said: CallerTrace, number: u64) -> u64 {
+    fn say(&mut self, index: usize, to: Recipient, said: CallerTrace, number: u64) -> u64 {
         let out = &mut self.links[index];
         out.unsent.decides = true;
         let CallerTrace::Recorded(context) = said else { return number };
@@ -243,7 +243,7 @@ impl Outbox {
 
     /// Returns whether a message of this type and size may be pushed on this link now.
     #[inline(always)]
-    pub fn has_room(&self, link: usize, to: ActorId, size: usize) -> bool {
+    pub fn has_room(&self, link: usize, to: Recipient, size: usize) -> bool {
         let out = &self.links[link];
         (size as i64 <= out.unchecked_bytes_max || self.check(to, size).is_ok())
             && out.unsent.frames.len() < OUTBOX_BYTES_MAX
@@ -251,7 +251,7 @@ impl Outbox {
 
     /// Returns why a message may not be pushed, if that is so.
     #[cold]
-    pub fn check(&self, to: ActorId, size: usize) -> Result<(), Error> {
+    pub fn check(&self, to: Recipient, size: usize) -> Result<(), Error> {
         if let Some(error) = self.failed.as_ref().or(self.replaced.as_ref()) {
             return Err(error.clone());
         }

@@ -313,7 +313,7 @@ mod tests {
     }
 
     fn message(number: u64, shard: usize, kind: Kind) -> ClientMessage {
-        ClientMessage { number, heard: Hlc(0), to: ActorId::new(TypeId(7), key(shard)), len: 8, kind }
+        ClientMessage { number, heard: Hlc(0), to: ActorId::new(TypeId(7), key(shard)).into(), len: 8, kind }
     }
 
     fn numbers(frames: &[u8]) -> Vec<u64> {

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqC
 
 use parking_lot::Mutex;
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::shard_of;
-use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::id::TypeId;
+use ringhold_actor::id::{Recipient, shard_of};
 use ringhold_actor::message::Kind;
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::{Before, FailureMark, Senders};
@@ -90,7 +90,7 @@ impl Shared {
     ///
     /// [`FrameBuffer::push_packed`]: ringhold_wire::frame::FrameBuffer::push_packed
     #[inline(always)]
-    pub(super) fn push_tell(&self, to: ActorId, size: usize, write: impl FnOnce(&mut [u8])) -> Pushed {
+    pub(super) fn push_tell(&self, to: Recipient, size: usize, write: impl FnOnce(&mut [u8])) -> Pushed {
         let mut outbox = self.outbox.lock();
         let index = outbox.routes.of(to.key);
         if !outbox.has_room(index, to, size) {
@@ -107,7 +107,7 @@ impl Shared {
     /// Returns `None` if there is no room.
     pub(super) fn try_tell(
         &self,
-        to: ActorId,
+        to: Recipient,
         size: usize,
         write: impl FnOnce(&mut [u8]),
     ) -> Result<Option<()>, Error> {
@@ -117,7 +117,12 @@ impl Shared {
         }
     }
 
-    pub(super) fn try_ask(&self, to: ActorId, size: usize, write: impl Fn(&mut [u8])) -> Result<Option<Ticket>, Error> {
+    pub(super) fn try_ask(
+        &self,
+        to: Recipient,
+        size: usize,
+        write: impl Fn(&mut [u8]),
+    ) -> Result<Option<Ticket>, Error> {
         self.try_ask_as(Kind::Ask, to, size, Extra::default(), write)
     }
 
@@ -127,7 +132,7 @@ impl Shared {
     pub(super) fn try_ask_as(
         &self,
         kind: Kind,
-        to: ActorId,
+        to: Recipient,
         size: usize,
         extra: Extra,
         write: impl Fn(&mut [u8]),

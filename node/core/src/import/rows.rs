@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use ringhold_actor::former::Version;
-use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::id::{ActorId, Form, Key, TypeId};
 use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::registry::{ActorType, Registry};
@@ -22,7 +22,6 @@ use crate::device::edit::{ImportedActors, ImportedTimer};
 use crate::membership::shards::ShardSet;
 
 /// The largest counts of a row. Workers add to them without a check.
-const HANDLED_MAX: u64 = u64::MAX / 2;
 const FAULTS_MAX: u32 = u32::MAX / 2;
 const DROP_TIMERS: &str = "To restore the actors without their timers, add `--drop-timers`";
 
@@ -207,7 +206,8 @@ impl RowBatch {
     /// Returns the state of a row in the present layout.
     fn state_of<'a>(&self, actor: &ActorType, row: &Row<'a>) -> Result<Cow<'a, [u8]>, String> {
         let invalid = |why: String| format!("the row of {} {} cannot be imported: {why}", actor.schema.name, row.key);
-        if row.handled > HANDLED_MAX || row.faults > FAULTS_MAX {
+        let (count, form) = Form::split(row.handled);
+        if form.join(count.min(Form::COUNT_MAX)) != row.handled || row.faults > FAULTS_MAX {
             let (handled, faults) = (row.handled, row.faults);
             return Err(invalid(format!(
                 "it counts {handled} messages and {faults} faults, more than an actor can have"

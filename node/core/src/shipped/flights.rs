@@ -175,7 +175,7 @@ pub mod aircraft {
                 self.leg = leg;
             }
             // FNV-1a, a whole number at a time.
-            self.order = (self.order ^ sequence as u64) * 0x0000_0100_0000_01b3;
+            self.order = (self.order ^ sequence as u64).wrapping_mul(0x0000_0100_0000_01b3);
         }
     }
 }
@@ -287,11 +287,11 @@ pub mod airport {
         /// Records a message; the order of arrival does not matter. The hash is the last step of splitmix64.
         fn receive(&mut self, sequence: u32, kind: u64) {
             let mut hash = ((sequence as u64) << 8) | kind;
-            hash = (hash ^ (hash >> 30)) * 0xbf58_476d_1ce4_e5b9;
-            hash = (hash ^ (hash >> 27)) * 0x94d0_49bb_1331_11eb;
+            hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
             hash ^= hash >> 31;
             self.received += 1;
-            self.received_sum += hash;
+            self.received_sum = self.received_sum.wrapping_add(hash);
             self.received_xor ^= hash;
         }
     }
@@ -369,11 +369,11 @@ pub mod carrier {
         /// Records a message; the order of arrival does not matter. The hash is the last step of splitmix64.
         fn receive(&mut self, sequence: u32, kind: u64) {
             let mut hash = ((sequence as u64) << 8) | kind;
-            hash = (hash ^ (hash >> 30)) * 0xbf58_476d_1ce4_e5b9;
-            hash = (hash ^ (hash >> 27)) * 0x94d0_49bb_1331_11eb;
+            hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
             hash ^= hash >> 31;
             self.received += 1;
-            self.received_sum += hash;
+            self.received_sum = self.received_sum.wrapping_add(hash);
             self.received_xor ^= hash;
         }
     }

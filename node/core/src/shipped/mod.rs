@@ -35,7 +35,7 @@ pub mod account {
             Message::Withdraw { cents } => state.balance -= cents,
             Message::Read => {}
         }
-        state.operations += 1;
+        state.operations = state.operations.wrapping_add(1);
         ctx.reply(Reply::Balance { cents: state.balance });
     }
 }

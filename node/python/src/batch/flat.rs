@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringhold_actor::id::{Key, KeyType};
+use ringhold_actor::id::{Form, Key, KeyType, UntypedKey};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Enum, Field, HELD, Struct, Type, Variant};
 use ringhold_actor::time::Timestamp;
@@ -95,7 +95,7 @@ impl Flat {
                 Some((tag, reply)) => self.copy(tag, reply, state),
                 None => state[..TAG_BYTES].fill(u8::MAX),
             }
-            Key(0)
+            UntypedKey { key: Key(0), form: Form::Unknown }
         })
     }
 
@@ -107,17 +107,17 @@ impl Flat {
             state[TIME_AT..EVENT_BYTES].copy_from_slice(&event.time().as_micros().to_le_bytes());
             let key = event.key();
             key.write(&self.state, state);
-            key.key
+            key.untyped()
         })
     }
 
     /// Packs a row for each item. `fill` writes the item into a state of zeros, and returns its key.
-    fn pack<T>(&self, items: impl Iterator<Item = T>, fill: impl Fn(T, &mut [u8]) -> Key) -> Rows {
+    fn pack<T>(&self, items: impl Iterator<Item = T>, fill: impl Fn(T, &mut [u8]) -> UntypedKey) -> Rows {
         let (mut state, mut packed) = (vec![0; self.state.size()], Vec::new());
         for item in items {
             state.fill(0);
-            let key = fill(item, &mut state);
-            self.selection.pack(&Row { key, handled: 0, faults: 0, state: &state }, &mut packed);
+            let UntypedKey { key, form } = fill(item, &mut state);
+            self.selection.pack(&Row { key, handled: form.join(0), faults: 0, state: &state }, &mut packed);
         }
         Rows::new(self.selection.clone(), packed).expect("whole rows were packed")
     }

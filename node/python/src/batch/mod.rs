@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
-use ringhold_actor::id::{ActorId, FullKey, Key, KeyType, TypeId};
+use ringhold_actor::id::{ActorId, Form, FullKey, Key, KeyType, Recipient, TypeId, UntypedKey};
 use ringhold_actor::schema::{Field, Schema, Shape, Type, Variant};
 use ringhold_client::client::{AskError, BatchError, Error, Messages};
 use tokio::task::yield_now;
@@ -30,7 +30,7 @@ use crate::session::Session;
 use crate::{errors, values};
 use replies::{Collector, Memory};
 use source::{Input, ROWS_AT_ONCE, Source};
-use target::{Flaw, Target};
+use target::{Flaw, Target, UNTYPED_BYTES, read_untyped, write_untyped};
 
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Batch>()?;
@@ -65,6 +65,8 @@ enum Keys {
     One(FullKey),
     /// The 64 bits of each key.
     Each(Source),
+    /// Those bits, and their form.
+    Untyped(Source),
     /// A copy of the stored text of each key, so that a row's hash and text always agree.
     Texts(Source, KeyType),
 }
@@ -198,14 +200,17 @@ impl Keys {
                 Source::new(input, names, (target, of.bytes()), |value, out| read(value).map(|key| key.fill(out)))?;
             return Ok(Keys::Texts(texts.copied(py)?, of));
         }
-        let target = if of == KeyType::Untyped { Target::Key } else { Target::Typed(of) };
-        let keys = key_source(input, target, "a key", |value| read(value).map(|key| key.key))?;
-        if of == KeyType::Untyped
-            && let Some(name) = py.detach(|| keys.ambiguous_name())
-        {
+        if of == KeyType::U64 {
+            return key_source(input, Target::Typed(of), "a key", |value| read(value).map(|key| key.key))
+                .map(Keys::Each);
+        }
+        let convert =
+            |value: &Bound<'_, PyAny>, out: &mut [u8]| read(value).map(|key| write_untyped(key.untyped(), out));
+        let keys = Source::new(input, ("keys".into(), "a key".into()), (Some(Target::Key), UNTYPED_BYTES), convert)?;
+        if let Some(name) = py.detach(|| keys.ambiguous_name()) {
             values::keys::warn(py, schema, name)?;
         }
-        Ok(Keys::Each(keys))
+        Ok(Keys::Untyped(keys))
     }
 }
 
@@ -213,7 +218,7 @@ impl Rows {
     fn sources(&self) -> impl Iterator<Item = &Source> {
         let keys = match &self.keys {
             Keys::One(_) => None,
-            Keys::Each(keys) | Keys::Texts(keys, _) => Some(keys),
+            Keys::Each(keys) | Keys::Untyped(keys) | Keys::Texts(keys, _) => Some(keys),
         };
         keys.into_iter().chain(self.columns.iter().map(|(_, source)| source))
     }
@@ -286,17 +291,23 @@ impl Messages for Rows {
     }
 
     #[inline(always)]
-    fn to(&self, row: usize) -> (ActorId, usize) {
-        let key = match &self.keys {
-            Keys::One(key) => key.key,
-            Keys::Texts(texts, _) => Key::of_stored(texts.copy_of(row)),
+    fn to(&self, row: usize) -> (Recipient, usize) {
+        let bare = |key| UntypedKey { key, form: Form::Unknown };
+        let UntypedKey { key, form } = match &self.keys {
+            Keys::One(key) => key.untyped(),
+            Keys::Texts(texts, _) => bare(Key::of_stored(texts.copy_of(row))),
             Keys::Each(keys) => {
                 let mut key = [0; 8];
                 self.write_checked(keys, row, &mut key);
-                Key(u64::from_le_bytes(key))
+                bare(Key(u64::from_le_bytes(key)))
+            }
+            Keys::Untyped(keys) => {
+                let mut key = [0; UNTYPED_BYTES];
+                self.write_checked(keys, row, &mut key);
+                read_untyped(key)
             }
         };
-        (ActorId::new(self.type_id, key), self.template.len())
+        (Recipient { id: ActorId::new(self.type_id, key), form }, self.template.len())
     }
 
     #[inline(always)]
@@ -316,7 +327,10 @@ impl Messages for Rows {
     fn name(&self, row: usize) -> String {
         let key = match &self.keys {
             Keys::One(key) => key.clone(),
-            Keys::Each(_) => self.schema.key_type().without_text(self.to(row).0.key),
+            Keys::Each(_) | Keys::Untyped(_) => {
+                let to = self.to(row).0;
+                self.schema.key_type().without_text(to.key).with_form(to.form)
+            }
             Keys::Texts(texts, of) => of.with_stored(self.to(row).0.key, texts.copy_of(row)),
         };
         format!("`{}` {key}", self.schema.name)

@@ -6,7 +6,7 @@ use ringhold_actor::id::Key;
 use ringhold_actor::json;
 
 use super::array::{Cell, Column};
-use super::target::{Flaw, Target};
+use super::target::{Flaw, Target, UNTYPED_BYTES, read_untyped};
 use super::times::TimeUnit;
 use super::{arrow, buffer};
 use crate::errors;
@@ -91,8 +91,8 @@ impl Source {
         let Values::InPlace(column, target) = &self.values else { return None };
         let texts = (0..self.rows).map(|row| column.get(row)).take_while(|cell| matches!(cell, Cell::Text(_)));
         let mut names = texts.filter_map(|cell| {
-            let mut key = [0; 8];
-            target.write(cell, &mut key).ok().map(|()| Key(u64::from_le_bytes(key)))
+            let mut key = [0; UNTYPED_BYTES];
+            target.write(cell, &mut key).ok().map(|()| read_untyped(key).key)
         });
         names.find(|name| is_ambiguous(*name))
     }

@@ -1,7 +1,7 @@
 //! Checks the values of arrays, and writes them in the layout of a field or a key.
 
 use ringhold_actor::decimal::Decimal;
-use ringhold_actor::id::{KeyType, fnv1a};
+use ringhold_actor::id::{Form, Key, KeyType, NAME_RULE, UntypedKey, fnv1a, unpadded};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Scalar, Shape, Type};
 use ringhold_actor::time::{Date, Kind, Timestamp};
@@ -34,7 +34,7 @@ pub enum Target {
         size: usize,
         item: Box<Target>,
     },
-    /// An untyped key: a number or a name.
+    /// An untyped key, as [`write_untyped`] writes it.
     Key,
     /// A declared key, or a `Uuid`: the number, or the text as it is stored.
     Typed(KeyType),
@@ -107,9 +107,10 @@ impl Target {
     #[inline(always)]
     pub fn write(&self, cell: Cell<'_>, out: &mut [u8]) -> Written {
         match (self, cell) {
-            (Target::Key | Target::Typed(KeyType::U64), Cell::Int(number)) if u64::try_from(number).is_ok() => {
-                write_int(number, out)
+            (Target::Key, Cell::Int(number)) if let Ok(number) = u64::try_from(number) => {
+                write_untyped(UntypedKey::number(number), out)
             }
+            (Target::Typed(KeyType::U64), Cell::Int(number)) if u64::try_from(number).is_ok() => write_int(number, out),
             (Target::Int { min, max, .. }, Cell::Int(number)) if (*min..=*max).contains(&number) => {
                 write_int(number, out)
             }
@@ -140,8 +141,10 @@ impl Target {
             (Target::Int { min, max, .. }, Cell::Int(_)) => {
                 return flaw(cell, &format!("it must be from {min} to {max}"));
             }
-            (Target::Key, Cell::Int(_)) => return flaw(cell, &format!("it must be from 0 to {}", u64::MAX)),
-            (Target::Int { .. } | Target::Key, Cell::Float(number, bits)) => {
+            (Target::Key | Target::Typed(KeyType::U64), Cell::Int(_)) => {
+                return flaw(cell, &format!("it must be from 0 to {}", u64::MAX));
+            }
+            (Target::Int { .. } | Target::Key | Target::Typed(KeyType::U64), Cell::Float(number, bits)) => {
                 return match number {
                     _ if number.fract() != 0.0 => flaw(cell, "it is not a whole number"),
                     _ if number.abs() >= (1u64 << bits) as f64 => {
@@ -160,7 +163,6 @@ impl Target {
             (Target::F32, Cell::Float(number, _)) => write_plain(number as f32, out),
             (Target::Bool, Cell::Bool(value)) => out[0] = value.into(),
             (Target::Text, Cell::Text(text)) => return write_text(text, out, "shorten it"),
-            (Target::Typed(KeyType::U64), Cell::Int(_) | Cell::Float(..)) => return Target::Key.write(cell, out),
             (Target::Typed(_), Cell::Int(_) | Cell::Float(..)) => return flaw(cell, "convert the column to text"),
             (Target::Typed(of), Cell::Text(text)) => match str::from_utf8(&text.to_vec()).map(|text| of.parse(text)) {
                 Ok(Ok(key)) if of.is_stored() => key.fill(out),
@@ -169,14 +171,16 @@ impl Target {
                 Err(_) => return flaw(cell, "it is not valid UTF-8"),
             },
             (Target::Key, Cell::Text(text)) => {
-                write_text(text, out, "use ringhold.hashed(names) as the keys").map_err(|mut flaw| {
+                let mut name = [0; size_of::<Key>()];
+                write_text(text, &mut name, "use ringhold.hashed(names) as the keys").map_err(|mut flaw| {
                     if text.to_vec().starts_with(NAME_PREFIX.as_bytes()) {
                         flaw.hint = Some(PREFIX_HINT.into());
                     }
                     flaw
                 })?;
-                if text.copy_to(&mut []) == 0 {
-                    return flaw(cell, "a name has 1 to 8 bytes");
+                match str::from_utf8(unpadded(&name)).ok().and_then(UntypedKey::name) {
+                    Some(name) => write_untyped(name, out),
+                    None => return flaw(cell, NAME_RULE),
                 }
             }
             (Target::Hash, Cell::Text(text)) => match text.to_vec() {
@@ -295,4 +299,18 @@ fn flaw(cell: Cell<'_>, why: &str) -> Written {
         Cell::Broken => "a value that points outside of its array".into(),
     };
     Err(Box::new(Flaw { within: Vec::new(), found, hint: (!why.is_empty()).then(|| why.into()) }))
+}
+
+/// The size of an untyped key with its form.
+pub const UNTYPED_BYTES: usize = size_of::<Key>() + 1;
+
+#[inline(always)]
+pub fn write_untyped(UntypedKey { key, form }: UntypedKey, out: &mut [u8]) {
+    out[..size_of::<Key>()].copy_from_slice(&key.0.to_le_bytes());
+    out[size_of::<Key>()] = form as u8;
+}
+
+#[inline(always)]
+pub fn read_untyped([key @ .., form]: [u8; UNTYPED_BYTES]) -> UntypedKey {
+    UntypedKey { key: Key(u64::from_le_bytes(key)), form: Form::from_u8(form) }
 }

@@ -8,11 +8,11 @@ use pyo3::exceptions::PyUserWarning;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyBytes, PyString, PyType};
-use ringhold_actor::id::{self, FullKey, KeyType, NameBuffer, TypeId};
+use ringhold_actor::id::{self, Form, FullKey, KeyType, NameBuffer, TypeId, UntypedKey};
 use ringhold_actor::schema::Schema;
 
 use super::write::Mismatch;
-use super::{checked_key, key_name};
+use super::{checked_key, name_of};
 
 /// How tables mark an untyped name that other interfaces would read as another key.
 pub const NAME_PREFIX: &str = "name:";
@@ -35,7 +35,7 @@ impl Key {
     #[getter]
     pub fn value(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let name = match self.0.key_type() {
-            KeyType::Untyped => key_name(self.0.key.0),
+            KeyType::Untyped => name_of(self.0.untyped()),
             _ => self.0.text().map(String::from),
         };
         name.map_or_else(|| self.0.key.0.into_py_any(py), |name| name.into_py_any(py))
@@ -59,7 +59,7 @@ pub fn routed(of: KeyType, value: &Bound<'_, PyAny>) -> PyResult<id::Key> {
 
 pub(super) fn typed(of: KeyType, value: &Bound<'_, PyAny>) -> Result<FullKey, Mismatch> {
     if of == KeyType::Untyped {
-        return checked_key(value).map(|key| of.without_text(key));
+        return checked_key(value).map(FullKey::from);
     }
     let wrong = || Mismatch::of(format!("a key of the type `{of}`"), value);
     let read = match text(value)? {
@@ -87,7 +87,9 @@ pub fn is_text(value: &Bound<'_, PyAny>) -> bool {
 
 /// Returns whether tables, HTTP or the command line would spell this untyped name differently.
 pub fn is_ambiguous(name: id::Key) -> bool {
-    name.shown_name(&mut NameBuffer::default()).is_none_or(|shown| shown.starts_with(NAME_PREFIX))
+    UntypedKey { key: name, form: Form::Name }
+        .shown_name(&mut NameBuffer::default())
+        .is_none_or(|shown| shown.starts_with(NAME_PREFIX))
 }
 
 /// Warns of an [ambiguous](is_ambiguous) name, once for each actor type and kind of mistake.
@@ -102,10 +104,10 @@ pub fn warn(py: Python<'_>, schema: &Schema, key: id::Key) -> PyResult<()> {
         return Ok(());
     }
     let problem = match name.strip_prefix(NAME_PREFIX) {
-        Some(rest) => format!("Python takes it literally. If it comes from a table, pass {rest:?} or the row's `_key`"),
-        None => format!(
-            "HTTP and the command line need `{NAME_PREFIX}{name}` for this actor, and `_name` differs or is null"
-        ),
+        Some(rest) => format!("Python takes it literally. If it comes from a table, pass {rest:?}"),
+        None => {
+            format!("HTTP and the command line need `{NAME_PREFIX}{name}` for this actor, and `_name` has that prefix")
+        }
     };
     let message = format!(
         "the key {name:?} of `{}` is ambiguous: {problem}. Declare the type's key, as in #[ringhold::actor(key = Text<32>)]",

@@ -8,30 +8,36 @@ mod write;
 
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyString};
-use ringhold_actor::id::Key;
-use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::id::{Form, Key, NAME_RULE, NameBuffer, UntypedKey};
+use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::{Type, Variant};
 
 use crate::errors;
 use write::{Mismatch, Writer};
 
-pub const PREFIX_HINT: &str = "if it comes from a table, remove its prefix `name:`, or pass the row's `_key`";
+pub const PREFIX_HINT: &str = "if it comes from a table, remove its prefix `name:`";
 
 /// Reads an untyped key: an integer, or a name of up to eight bytes.
 fn key(value: &Bound<'_, PyAny>) -> PyResult<Key> {
-    checked_key(value).map_err(|mismatch| mismatch.raise(value.py(), ""))
+    checked_key(value).map(Key::from).map_err(|mismatch| mismatch.raise(value.py(), ""))
 }
 
-fn checked_key(value: &Bound<'_, PyAny>) -> Result<Key, Mismatch> {
+fn checked_key(value: &Bound<'_, PyAny>) -> Result<UntypedKey, Mismatch> {
     let wrong = || Mismatch::of("a key: a whole number from 0 to 2**64 - 1, or a name of 1 to 8 bytes", value);
     let name = match (value.cast::<PyString>(), value.cast::<PyBytes>()) {
         (Ok(name), _) => name.to_str().map_err(|_| wrong())?,
         (_, Ok(name)) => std::str::from_utf8(name.as_bytes()).map_err(|_| wrong())?,
         _ if value.is_instance_of::<PyBool>() => return Err(wrong()),
-        _ => return value.extract().map(Key).map_err(|error| Mismatch::unless_raised(error, value, wrong)),
+        _ => {
+            return value
+                .extract()
+                .map(UntypedKey::number)
+                .map_err(|error| Mismatch::unless_raised(error, value, wrong));
+        }
     };
-    Key::name(name).ok_or_else(|| match name.len() {
-        0..=8 => wrong(),
+    UntypedKey::name(name).ok_or_else(|| match name.len() {
+        0 => wrong(),
+        1..=8 => wrong().hint(NAME_RULE.into()),
         _ if name.starts_with(keys::NAME_PREFIX) => wrong().hint(PREFIX_HINT.into()),
         len => wrong().hint(format!("it has {len} bytes: use ringhold.hashed(name) as the key")),
     })
@@ -89,8 +95,13 @@ pub fn key_number(value: &Bound<'_, PyAny>) -> PyResult<u64> {
 /// Returns the name that a key most likely is, or `None` if it is more likely a number.
 #[pyfunction]
 pub fn key_name(key: u64) -> Option<String> {
-    let shown = json::key_to_json(Key(key));
-    shown.as_str().map(|name| name.strip_prefix("name:").unwrap_or(name).into())
+    name_of(UntypedKey { key: Key(key), form: Form::Unknown })
+}
+
+fn name_of(untyped: UntypedKey) -> Option<String> {
+    untyped
+        .shown_name(&mut NameBuffer::default())
+        .map(|name| name.strip_prefix(keys::NAME_PREFIX).unwrap_or(name).into())
 }
 
 /// Returns the key for text of any length: its 64-bit FNV-1a hash, as `Key::hashed` in Rust and `hash:TEXT` on the command line.

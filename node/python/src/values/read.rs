@@ -4,6 +4,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PySet, PyTuple};
 use ringhold_actor::id::ActorId;
+use ringhold_actor::id::reserved::FAILED_TIMERS;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Field, ScalarValue, Shape, Type};
@@ -27,7 +28,7 @@ pub fn value<'py>(py: Python<'py>, ty: &Type, bytes: &[u8], names: &TypeNames) -
             ScalarValue::F64(number) => number.into_bound_py_any(py),
         },
         Shape::ActorId => match get::<ActorId>(bytes) {
-            id if id == ActorId::default() => Ok(py.None().into_bound(py)),
+            id if id == ActorId::default() || id.type_id == FAILED_TIMERS => Ok(py.None().into_bound(py)),
             id => classes::actor_id(py)?.call1((names.name(id.type_id), id.key.0)),
         },
         Shape::Array(item, length) => list(py, (0..length).map(|index| at(item, index * item.size()))),

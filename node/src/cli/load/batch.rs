@@ -24,8 +24,8 @@ pub struct Batch {
 
 impl Batch {
     fn push(&mut self, row: Encoded<'_>) {
-        let Encoded { place, key, handled, faults, bytes } = row;
-        self.rows.push(Encoded { place, key, handled, faults, bytes: &[] });
+        let Encoded { place, key, form, handled, faults, bytes } = row;
+        self.rows.push(Encoded { place, key, form, handled, faults, bytes: &[] });
         self.bytes.extend_from_slice(bytes);
     }
 

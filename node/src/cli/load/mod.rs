@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::id::{ActorId, Recipient, TypeId};
 use ringhold_actor::schema::Schema;
 use ringhold_table::Row;
 use serde_json::json;
@@ -166,7 +166,7 @@ async fn send(
         let (mut progress, mut seen) = (progress("messages sent"), 0);
         let tell = async |batch: Batch| {
             for row in batch.rows().skip(skipped.saturating_sub(seen) as usize) {
-                let to = ActorId::new(type_id, row.key);
+                let to = Recipient { id: ActorId::new(type_id, row.key), form: row.form };
                 match &mut producer {
                     Some(producer) => delivery.produce(producer, to, row.bytes).await?,
                     None => delivery.tell(to, row.bytes).await?,
@@ -269,9 +269,9 @@ async fn set_states(mut import: Import, loader: &Arc<Loader>, total: u64, stop: 
     let importing = async {
         let mut progress = progress("actors sent");
         let push = async |batch: Batch| {
-            for Encoded { key, handled, faults, bytes, .. } in batch.rows() {
+            for Encoded { key, form, handled, faults, bytes, .. } in batch.rows() {
                 sent += 1;
-                import.push(Row { key, handled, faults, state: bytes }).await?;
+                import.push(Row { key, handled: form.join(handled), faults, state: bytes }).await?;
                 durable = sent - import.pending();
             }
             progress(total, sent);

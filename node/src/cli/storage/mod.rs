@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_actor::id::{ActorId, TypeId};
+use ringhold_actor::id::{ActorId, Form, TypeId};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::registry::Registry;
 use ringhold_kernels::checkpoint::Record;
@@ -267,7 +267,7 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
             Record::Actor { id, handled, faults, state } => {
                 let found = types.entry(id.type_id).or_default();
                 found.actors += 1;
-                found.handled += handled;
+                found.handled += Form::split(handled).0;
                 found.faults += faults as u64;
                 found.state_bytes += state.len() as u64;
             }
@@ -414,7 +414,8 @@ fn show_actor(
             return Err(Failure::new(exit::ACTOR, format!("checkpoint {epoch} of {device} has no actor {args}")));
         }
     };
-    schema.map(|schema| check_owner(schema, &key, &bytes)).transpose()?;
+    let (handled, form) = Form::split(handled);
+    schema.map(|schema| check_owner(schema, &key, form, &bytes)).transpose()?;
     let state = schema.and_then(|schema| json::from_bytes(&schema.state, &bytes, &names));
     let hex = hex::encode(&bytes);
     let value = json!({

@@ -293,7 +293,7 @@ fn each_kind_of_field_is_read_from_its_cell() {
         ("note", "\"\"", json!("")),
         ("note", "NA", json!("NA")),
         ("full_name", "\" O’Neil;\t\"\"A\"\"\n\"", json!(" O’Neil;\t\"A\"\n")),
-        ("full_name", "'+4915", json!("+4915")),
+        ("full_name", "'+4915", json!("'+4915")),
         ("full_name", "'tis", json!("'tis")),
         ("limits", r#""{""daily"":1,""weekly"":2}""#, json!({"daily": 1, "weekly": 2})),
     ] {
@@ -302,8 +302,10 @@ fn each_kind_of_field_is_read_from_its_cell() {
     refused(cell("active", "maybe"), "neither true nor false");
     refused(cell("tier", "Gold."), "did you mean `Gold`?");
     refused(cell("note", "much too long"), "up to 8 bytes");
-    let unchanged = members("id,full_name\nann,'+49\n", FileArgs { no_escape: true, ..by_id() });
-    assert_eq!(unchanged.unwrap()[0].1["full_name"], "'+49");
+    for (no_escape, name) in [(false, "+49"), (true, "'+49")] {
+        let listed = members("_name,_handled,full_name\nann,1,'+49\n", FileArgs { no_escape, ..FileArgs::default() });
+        assert_eq!(listed.unwrap()[0].1["full_name"], name);
+    }
 }
 
 #[test]

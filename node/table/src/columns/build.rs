@@ -4,7 +4,7 @@
 //! type is dispatched on only once per block. [`Column::of_type`] and [`Column::append_values`] have the same cases in the same
 //! order.
 
-use ringhold_actor::id::{ActorId, NameBuffer, shard_of};
+use ringhold_actor::id::{ActorId, Form, NameBuffer, UntypedKey, shard_of};
 use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type, Variant};
 use ringhold_actor::time;
 
@@ -12,7 +12,7 @@ use super::buffer::Buffer;
 use super::{Column, Columns, DataType};
 use crate::path::Kind;
 use crate::selection::Selection;
-use crate::{bytes_at, is_no_actor, key_at, name_at, text_at, u32_at};
+use crate::{bytes_at, is_no_actor, key_at, name_at, text_at, u32_at, untyped_key_at};
 
 const BLOCK_VALUES: usize = 256;
 
@@ -46,7 +46,9 @@ impl Column {
             Kind::Value(ty) => Column::of_type(name, ty, capacity),
             Kind::Key | Kind::ActorKey => Column::of_type(name, &Type::U64, capacity),
             Kind::Shard | Kind::ActorType | Kind::Length { .. } => Column::of_type(name, &Type::U32, capacity),
-            Kind::Name | Kind::StoredName(_) | Kind::NoName => Column::nested(name, DataType::Text, []),
+            Kind::Name | Kind::ActorName | Kind::StoredName(_) | Kind::NoName => {
+                Column::nested(name, DataType::Text, [])
+            }
         }
     }
 
@@ -123,7 +125,7 @@ impl Column {
 }
 
 /// The fields of the struct that an `ActorId` becomes. Each is read at the offset of the id, which begins with its key.
-const ID_PARTS: [(&str, Kind); 3] = [("type", Kind::ActorType), ("key", Kind::ActorKey), ("name", Kind::Name)];
+const ID_PARTS: [(&str, Kind); 3] = [("type", Kind::ActorType), ("key", Kind::ActorKey), ("name", Kind::ActorName)];
 
 /// Methods that append values. `places` holds the offset in `bytes` of each value, or `NULL`.
 impl Column {
@@ -142,16 +144,18 @@ impl Column {
                     .is_some()
             }),
             Kind::NoName => self.append_texts(places, |_, _| false),
-            Kind::Name => {
-                let mut buffer = NameBuffer::default();
-                self.append_texts(places, |at, out| {
-                    key_at(bytes, at)
-                        .shown_name(&mut buffer)
-                        .map(|name| out.extend_from_slice(name.as_bytes()))
-                        .is_some()
-                });
+            Kind::Name => self.append_names(places, |at| untyped_key_at(bytes, at)),
+            Kind::ActorName => {
+                self.append_names(places, |at| UntypedKey { key: key_at(bytes, at), form: Form::Unknown })
             }
         }
+    }
+
+    fn append_names(&mut self, places: &[usize], key_at: impl Fn(usize) -> UntypedKey) {
+        let mut buffer = NameBuffer::default();
+        self.append_texts(places, |at, out| {
+            key_at(at).shown_name(&mut buffer).map(|name| out.extend_from_slice(name.as_bytes())).is_some()
+        });
     }
 
     fn append_values(&mut self, ty: &Type, bytes: &[u8], places: &[usize]) {

@@ -68,7 +68,7 @@ impl Constant {
                 Ok(Constant::Text(text.clone()))
             }
             (Kind::Key | Kind::ActorKey, Literal::Text(text)) => match usage {
-                Usage::Equality => Key::parse(text).map(|key| Constant::integer(key.0)),
+                Usage::Equality => Key::parse(text).map(|untyped| Constant::integer(untyped.key.0)),
                 Usage::Range => Err(format!("`{name}` is ordered as a number; only `_name` is ordered as text")),
             },
             (Kind::ActorType, Literal::Text(text)) => match usage {

@@ -8,6 +8,7 @@
 //!            | path ["not"] "in" "(" constant { "," constant } ")" | path ["not"] "between" constant "and" constant
 //! ```
 
+use ringhold_actor::id::{Form, Key, UntypedKey};
 use std::cmp::Ordering;
 
 use ringhold_actor::schema::Type;
@@ -16,7 +17,7 @@ use super::Condition;
 use super::constant::{Constant, Usage};
 use crate::error::Error;
 use crate::path::{Kind, Literal, Path, PathSyntax};
-use crate::reader::Reader;
+use crate::reader::{Reader, with_form};
 use crate::tokens::{NO_ARITHMETIC, Token, Tokens};
 
 const COMPARISONS_MAX: usize = 64;
@@ -247,7 +248,16 @@ impl<'a> Parser<'a> {
         // Names are compared by their keys, so that `_name = 'hash:…'` finds an actor whose name cannot be shown.
         if matches!(path.1.kind, Kind::Name) && literals.iter().all(|(_, literal)| matches!(literal, Literal::Text(_)))
         {
-            path.1.kind = Kind::Key;
+            let mut constants = Vec::new();
+            for (at, literal) in literals {
+                let Literal::Text(text) = literal else { continue };
+                let key = Key::parse(text).map_err(|why| self.tokens.error(*at, why))?;
+                constants.extend(
+                    [key, UntypedKey { form: Form::Unknown, ..key }].map(|key| Constant::integer(with_form(key))),
+                );
+            }
+            Constant::sort(&mut constants);
+            return Ok(Condition::OneOf(Reader::of_untyped_key(&path.1), constants));
         }
         let reader = self.reader(&mut path)?;
         let constants = literals.iter().map(|literal| self.constant(literal, &path.1, Usage::Equality));

@@ -54,6 +54,8 @@ pub(crate) enum Kind {
     Shard,
     /// The key of an `ActorId`.
     ActorKey,
+    /// The likely name in that key. Only Arrow has it.
+    ActorName,
     /// The type of an `ActorId`.
     ActorType,
     /// The length of a collection.
@@ -123,7 +125,7 @@ impl Kind {
             Kind::Value(ty) => ty.size(),
             Kind::Key | Kind::Name | Kind::NoName | Kind::Shard => size_of::<u64>(),
             Kind::StoredName(key) => key.bytes(),
-            Kind::ActorKey | Kind::ActorType => Type::ActorId.size(),
+            Kind::ActorKey | Kind::ActorName | Kind::ActorType => Type::ActorId.size(),
             Kind::Length { .. } => size_of::<u32>(),
         }
     }
@@ -137,7 +139,7 @@ impl Kind {
             Kind::Value(ty @ (Type::Struct(_) | Type::Enum(_) | Type::Array(..))) => format!("of type {}", ty.name()),
             Kind::Value(number) => format!("a number ({})", number.name()),
             Kind::Key | Kind::ActorKey => "a key".into(),
-            Kind::Name | Kind::StoredName(_) | Kind::NoName => "text".into(),
+            Kind::Name | Kind::ActorName | Kind::StoredName(_) | Kind::NoName => "text".into(),
             Kind::ActorType => "an actor type".into(),
             Kind::Shard | Kind::Length { .. } => "a number".into(),
         }

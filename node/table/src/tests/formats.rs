@@ -13,7 +13,8 @@ fn csv(columns: &str, samples: &[Sample]) -> String {
 fn whole_rows_come_back_as_they_were_and_as_json_shows_them() {
     let samples = samples();
     let (rows, mut lines) = (rows(None, &samples), Vec::new());
-    let first = [&samples[0].key.0.to_le_bytes()[..], &7u64.to_le_bytes(), &2u32.to_le_bytes(), &samples[0].state];
+    let first =
+        [&samples[0].key.0.to_le_bytes()[..], &[0], &7u64.to_le_bytes(), &2u32.to_le_bytes(), &samples[0].state];
     assert_eq!(rows.as_bytes()[..rows.selection().row_bytes()], first.concat());
     rows.write_json_lines(&names(), &mut lines);
     let lines: Vec<Value> = String::from_utf8(lines).unwrap().lines().map(|line| line.parse().unwrap()).collect();
@@ -31,7 +32,7 @@ fn whole_rows_come_back_as_they_were_and_as_json_shows_them() {
 #[test]
 fn a_packed_row_has_only_what_its_columns_need() {
     let row_bytes = |columns| Selection::parse(Some(columns), &state()).unwrap().row_bytes();
-    assert_eq!(["_name, _shard", "_faults, balance", "history[2], history, history[0]"].map(row_bytes), [8, 20, 20]);
+    assert_eq!(["_name, _shard", "_faults, balance", "history[2], history, history[0]"].map(row_bytes), [9, 20, 20]);
     let columns = "history[2], _faults, status.Closed.reason, total, owner.key, owner.type, history, recent.len, \
                    status.Frozen, twice.Some, visits[\"JFK\"].daily";
     let rows = rows(Some(columns), &samples());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringhold_actor::id::{Key, KeyType};
+use ringhold_actor::id::{Form, Key, KeyType};
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::{Schema, Type};
@@ -21,13 +21,14 @@ fn listed(of: KeyType, key: &str, columns: &str, filter: &str, names: &TypeNames
     let (schema, key) = (schema(of), of.parse(key).unwrap());
     let mut state = vec![0xff; schema.state.size()];
     key.write(&schema.state, &mut state);
-    let (row, mut packed) = (Row { key: key.key, handled: 0, faults: 0, state: &state }, Vec::new());
+    let (row, mut packed) = (Row { key: key.key, handled: key.form().join(0), faults: 0, state: &state }, Vec::new());
     let selection = Arc::new(Selection::parse(Some(columns), &schema.state).unwrap());
     if Filter::parse(filter, &schema.state).unwrap().matches(&row) {
         selection.pack(&row, &mut packed);
     }
     let (rows, mut out) = (Rows::new(selection, packed).unwrap(), Vec::new());
-    assert!(rows.is_empty() || rows.full_key(0) == key);
+    let has_name = columns.contains("_name");
+    assert!(rows.is_empty() || rows.full_key(0) == if has_name { key } else { key.with_form(Form::Unknown) });
     rows.write_json_lines(names, &mut out);
     String::from_utf8(out).unwrap().trim_end().into()
 }
@@ -71,4 +72,13 @@ fn integers_of_64_bits_can_be_strings_that_name_their_actor() {
     assert_eq!(row(KeyType::U64, "65"), r#"{"_key":"65","_faults":0,"cents":"-1"}"#);
     assert_eq!(row(KeyType::Untyped, "A"), r#"{"_key":"number:65","_faults":0,"cents":"-1"}"#);
     assert!(row(KeyType::Untyped, "hash:ada").contains(&format!("\"{}\"", Key::hashed("ada").0)));
+}
+
+#[test]
+fn a_name_and_the_number_with_its_bits_are_listed_and_found_apart() {
+    let row = |key, filter| listed(KeyType::Untyped, key, "_name, _handled", filter, &TypeNames::default());
+    assert_eq!(row("Al", "_name = 'Al' and _key = 27713"), r#"{"_name":"Al","_handled":0}"#);
+    assert_eq!(row("A", "_handled = 0"), r#"{"_name":"A","_handled":0}"#);
+    assert_eq!(row("number:27713", "_name is null"), r#"{"_name":null,"_handled":0}"#);
+    assert_eq!(row("number:27713", "_name = 'Al'"), "");
 }

@@ -107,7 +107,7 @@ impl Sample {
         let ty = state();
         let mut whole = json::from_bytes(&ty, &vec![0; ty.size()], &names()).unwrap();
         whole.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
-        Sample { key: Key::parse(key).unwrap(), state: json::to_bytes(&ty, &whole, &names()).unwrap() }
+        Sample { key: key.parse().unwrap(), state: json::to_bytes(&ty, &whole, &names()).unwrap() }
     }
 
     fn row(&self) -> Row<'_> {

@@ -33,7 +33,7 @@ const FIELDS: [(&str, Getter); 11] = [
         |(_, state)| if let Status::Closed { code, .. } = state.status { number(code) } else { None },
     ),
     ("label", |(_, state)| Some(Modelled::Text(state.label.to_string()))),
-    ("_name", |(key, _)| json::key_to_json(*key).as_str().map(|name| Modelled::Text(name.into()))),
+    ("_name", |(key, _)| key.shown_name(&mut Default::default()).map(|name| Modelled::Text(name.into()))),
 ];
 
 fn number(value: impl Into<f64>) -> Option<Modelled> {

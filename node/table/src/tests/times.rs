@@ -29,7 +29,7 @@ fn visits() -> [Sample; 3] {
         ("eve", json!({"seen": "2026-02-01", "stay": null})),
     ];
     states.map(|(key, state)| Sample {
-        key: Key::parse(key).unwrap(),
+        key: key.parse().unwrap(),
         state: json::to_bytes(&visit::State::describe(), &state, &names()).unwrap(),
     })
 }

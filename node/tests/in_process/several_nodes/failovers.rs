@@ -1,6 +1,7 @@
 //! A node dies while messages are under way.
 
 use super::*;
+use ringhold_actor::id::Recipient;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "slow"]
@@ -45,8 +46,8 @@ impl Messages for Puts {
         8 * WINDOW
     }
 
-    fn to(&self, row: usize) -> (ActorId, usize) {
-        (tally::id(Key(self.0 + row as u64 % 100)), tally::Message::SIZE)
+    fn to(&self, row: usize) -> (Recipient, usize) {
+        (tally::id(Key(self.0 + row as u64 % 100)).into(), tally::Message::SIZE)
     }
 
     fn write(&self, row: usize, payload: &mut [u8]) {

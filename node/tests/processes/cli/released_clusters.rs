@@ -126,7 +126,7 @@ fn has_the_ledgers(cluster: &Cluster<'_>) {
     let files: Vec<_> = program["revisions"].as_array().unwrap().iter().map(|revision| &revision["file"]).collect();
     assert_eq!((&program["current"], json!(files)), (&json!(3), json!(["first.rs", "second.rs", "ledger.rs"])));
     let source = fs::read_to_string(release("c8ef4652").join("ledger.rs")).unwrap();
-    assert_eq!(cluster.run(&["program", "source", "3"]).ends(0).stdout, source);
+    assert_eq!(cluster.run(&["program", "source", "3"]).ends(0).stdout, ringhold_actor::edition::with_note(source));
     assert_settings(&release("c8ef4652"), "cluster", &cluster.read(&["cluster", "settings"]));
     cluster.has_the_tenant();
     assert_eq!(cluster.read(&["cluster", "revoked"])["revoked"][0]["serial"], "6b29db41c010f88eb60b89f5fc628cbc");
@@ -192,4 +192,14 @@ fn the_backup_and_the_actor_export_of_that_cluster_are_restored() {
     assert_eq!(cluster.column("ledger", "total"), []);
     cluster.run(&["actor", "import", "export", "--yes"]).ends(0);
     assert_eq!(cluster.column("ledger", "total"), totals());
+
+    // The stored revision wraps, as it did. The same file faults once it is deployed again.
+    let add = ["actor", "ask", "ledger", "31", r#"{"Add": {"amount": 18446744073709551615}}"#];
+    let add_two = ["actor", "ask", "ledger", "32", add[4]];
+    assert_eq!(cluster.read(&add)["Total"]["total"], 0);
+    let file = release("c8ef4652").join("ledger.rs");
+    cluster.run(&["deploy", file.to_str().unwrap(), "--yes"]).ends(0);
+    let refused = cluster.run(&add_two);
+    assert!(refused.code != 0 && refused.stderr.contains("fault_overflow"), "{}", refused.stderr);
+    assert_eq!(cluster.column("ledger", "total")[15..], [(31, 0), (32, 2), (33, 3)]);
 }

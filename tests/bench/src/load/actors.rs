@@ -64,7 +64,7 @@ pub mod cell {
 
     fn add(account: &mut Account, value: u64) {
         account.count += 1;
-        account.hash = account.hash * FACTOR + value;
+        account.hash = account.hash.wrapping_mul(FACTOR).wrapping_add(value);
     }
 }
 
@@ -155,7 +155,7 @@ pub mod slow {
         let mut result = 1u64;
         let mut step = 0u64;
         while step < steps {
-            result = (result ^ (result >> 7)) * 0x9E37_79B9_7F4A_7C15 + step;
+            result = (result ^ (result >> 7)).wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(step);
             step += 1;
         }
         state.count += 1;

@@ -81,7 +81,7 @@ pub mod crowd {
             Message::Token { mask, random } => {
                 state.passed += 1;
                 // As in `hop`.
-                let next = random * 1_664_525 + 1_013_904_223;
+                let next = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
                 ctx.send(id((next >> 8 & mask) as u64), Message::Token { mask, random: next });
             }
             Message::Halt => state.halted = true,
@@ -120,7 +120,7 @@ pub mod row {
         match message {
             Message::Fill { seed } => {
                 for i in ctx.threads(0..CELLS) {
-                    state.cells[i] = (seed ^ i) * 0x9e37_79b9 + ctx.id().key() as u32;
+                    state.cells[i] = (seed ^ i).wrapping_mul(0x9e37_79b9).wrapping_add(ctx.id().key() as u32);
                 }
             }
             Message::Mix { by } => {
@@ -174,7 +174,10 @@ pub mod slab {
         match message {
             Message::Mix { by, at } => {
                 for i in ctx.threads(0..CELLS) {
-                    state.cells[i] = state.cells[i].rotate_left(7) + (by ^ i) * 0x9e37_79b9 + 1 / i.abs_diff(at);
+                    state.cells[i] = state.cells[i]
+                        .rotate_left(7)
+                        .wrapping_add((by ^ i).wrapping_mul(0x9e37_79b9))
+                        .wrapping_add(1 / i.abs_diff(at));
                 }
             }
         }

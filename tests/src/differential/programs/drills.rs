@@ -33,17 +33,21 @@ impl Generator {
             }
             _ if op.starts_with("as ") => (format!("({a} as {})", &op[3..]), &op[3..]),
             "!" => (format!("(!{a})"), of),
-            "-" if signed(of) && self.random.chance(50) => (format!("(-{a})"), of),
+            "-" if signed(of) && self.random.chance(50) => (self.negated(&a), of),
             "<<" | ">>" => {
                 let count = Type::Int(self.int());
-                (format!("({a} {op} {})", self.expr(&count, 1)), of)
+                let count = self.expr(&count, 1);
+                (self.operation(&ty, &a, op, &count), of)
             }
             "/" | "%" => match ty {
                 Type::Int(int) => (format!("({a} {op} {})", self.divisor(int, 1)), of),
                 _ => (format!("({a} {op} {})", self.expr(&ty, 1)), of),
             },
             _ if COMPARE.contains(&op) => (format!("({a} {op} {})", self.expr(&ty, 1)), "bool"),
-            _ if BINARY.contains(&op) => (format!("({a} {op} {})", self.expr(&ty, 1)), of),
+            _ if BINARY.contains(&op) => {
+                let b = self.expr(&ty, 1);
+                (self.operation(&ty, &a, op, &b), of)
+            }
             "is_positive" | "is_negative" | "is_power_of_two" | "is_nan" => (format!("{a}.{op}()"), "bool"),
             "leading_zeros" | "trailing_zeros" | "count_ones" | "count_zeros" => (format!("{a}.{op}()"), "u32"),
             "abs_diff" => (format!("{a}.{op}({})", self.expr(&ty, 1)), unsigned(of)),
@@ -62,7 +66,9 @@ impl Generator {
             _ if METHODS_2.contains(&op) || op == "min" || op == "max" => {
                 (format!("{a}.{op}({})", self.expr(&ty, 1)), of)
             }
-            _ if METHODS_U32.contains(&op) => (format!("{a}.{op}({})", self.expr(&Type::Int("u32"), 1)), of),
+            _ if METHODS_U32.contains(&op) => {
+                (format!("{a}.{}({})", self.method_of(op), self.expr(&Type::Int("u32"), 1)), of)
+            }
             _ => (format!("{a}.{op}()"), of),
         };
         format!("state.of_{gives} = {text};")

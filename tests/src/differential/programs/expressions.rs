@@ -105,12 +105,49 @@ impl Generator {
         let changed = format!("({{ {place} = {change}; {place} }})");
         let op = *self.random.pick(&["+", "-", "*"]);
         Some(match self.random.below(4) {
-            0 => format!("({place} {op} {changed})"),
-            1 => format!("({changed} {op} {place})"),
+            0 => self.operation(ty, &place, op, &changed),
+            1 => self.operation(ty, &changed, op, &place),
             2 => format!("[{place}, {changed}, {place}][{}]", self.random.below(3)),
             _ if name.starts_with('f') => format!("{place}.max({changed})"),
             _ => format!("{place}.wrapping_sub({changed})"),
         })
+    }
+
+    /// Returns whether to write an operation that may overflow. They are rare, because a fault ends the handler.
+    pub(super) fn risks_overflow(&mut self) -> bool {
+        self.random.chance(3)
+    }
+
+    /// Generates `a op b`, or usually its form that cannot overflow.
+    pub(super) fn operation(&mut self, ty: &Type, a: &str, op: &str, b: &str) -> String {
+        if !matches!(ty, Type::Int(_)) || self.risks_overflow() {
+            return format!("({a} {op} {b})");
+        }
+        match op {
+            "+" => format!("{a}.wrapping_add({b})"),
+            "-" => format!("{a}.wrapping_sub({b})"),
+            "*" => format!("{a}.wrapping_mul({b})"),
+            "/" => format!("{a}.wrapping_div({b})"),
+            "%" => format!("{a}.wrapping_rem({b})"),
+            "<<" | ">>" => format!("({a} {op} ({b} & 7))"),
+            _ => format!("({a} {op} {b})"),
+        }
+    }
+
+    /// Returns the name of an integer's method, or usually of its form that cannot overflow.
+    pub(super) fn method_of(&mut self, name: &str) -> String {
+        let wraps = ["pow", "abs"].contains(&name) && !self.risks_overflow();
+        if wraps { format!("wrapping_{name}") } else { name.into() }
+    }
+
+    pub(super) fn negated(&mut self, value: &str) -> String {
+        if self.random.chance(20) { format!("(-{value})") } else { format!("{value}.wrapping_neg()") }
+    }
+
+    /// Generates the end of an iterator that adds its items.
+    pub(super) fn total(&mut self, ty: &Type) -> String {
+        let is_small = matches!(ty, Type::Int(_)) && !self.risks_overflow();
+        format!("{}.sum::<{}>()", if is_small { ".map(|term| term % 4)" } else { "" }, self.name(ty))
     }
 
     pub(super) fn leaf(&mut self, ty: &Type) -> String {
@@ -327,12 +364,13 @@ impl Generator {
                     "/" | "%" => self.divisor(int, depth),
                     _ => self.expr(&ty, depth),
                 };
-                format!("({left} {op} {right})")
+                self.operation(&ty, &left, op, &right)
             }
             7 => {
                 if signed(int) && self.random.chance(50) {
                     self.note(format!("- {int}"));
-                    return format!("(-{})", self.expr(&ty, depth));
+                    let value = self.expr(&ty, depth);
+                    return self.negated(&value);
                 }
                 self.note(format!("! {int}"));
                 format!("(!{})", self.expr(&ty, depth))
@@ -348,6 +386,7 @@ impl Generator {
             10 => {
                 let method = *self.random.pick(&METHODS_U32);
                 self.note(format!("{method} {int}"));
+                let method = self.method_of(method);
                 format!("{}.{method}({})", self.expr(&ty, depth), self.expr(&Type::Int("u32"), depth))
             }
             11 | 12 => self.int_method(int, depth),
@@ -413,7 +452,7 @@ impl Generator {
             _ => from,
         };
         let argument = if method == "abs_diff" { self.expr(&Type::Int(from), depth) } else { String::new() };
-        let call = format!("{receiver}.{method}({argument})");
+        let call = format!("{receiver}.{}({argument})", self.method_of(method));
         if gives == int {
             return call;
         }

@@ -232,7 +232,8 @@ impl Generator {
         let (own, others) = (self.parameter(chain, false), self.parameter(&other, false));
         self.scope = outside;
         let (first, second) = if name == "zip" { (&own.0, &others.0) } else { (&others.0, &own.0) };
-        let value = format!("{} * 3 + {}", bits(&own.1, &chain.item), bits(&others.1, &other.item));
+        let value =
+            format!("{}.wrapping_mul(3).wrapping_add({})", bits(&own.1, &chain.item), bits(&others.1, &other.item));
         let text = format!("{}.{name}({}).map(|({first}, {second})| {value})", chain.text, other.text);
         *chain = Chain { text, item: Type::Int("u64"), by_reference: false };
     }
@@ -252,7 +253,7 @@ impl Generator {
             "count" => (format!("({text}.count() as u16)"), Type::Int("u16")),
             "sum" => {
                 let of = if *ty == Type::Bool { Type::Int("i16") } else { ty.clone() };
-                (format!("{text}.map({}).sum::<{}>()", self.closure(&chain, false, &of, inner), self.name(&of)), of)
+                (format!("{text}.map({}){}", self.closure(&chain, false, &of, inner), self.total(&of)), of)
             }
             "find_map" => {
                 let closure = self.closure(&chain, false, &Type::Option(Box::new(ty.clone())), inner);
@@ -260,7 +261,10 @@ impl Generator {
             }
             "fold" => {
                 let (pattern, item) = self.parameter(&chain, false);
-                let fold = format!("{text}.fold(7u64, |all, {pattern}| all * 31 + {})", bits(&item, &chain.item));
+                let fold = format!(
+                    "{text}.fold(7u64, |all, {pattern}| all.wrapping_mul(31).wrapping_add({}))",
+                    bits(&item, &chain.item)
+                );
                 self.scope.pop();
                 (fold, Type::Int("u64"))
             }
@@ -378,5 +382,5 @@ fn bits(value: &str, ty: &Type) -> String {
 
 /// Generates the statement that adds a scalar to the state's digest.
 fn digest(value: &str, ty: &Type) -> String {
-    format!("state.digest = {} + state.digest * 31;", bits(value, ty))
+    format!("state.digest = {}.wrapping_add(state.digest.wrapping_mul(31));", bits(value, ty))
 }

@@ -142,7 +142,7 @@ impl Generator {
                 Some(match self.random.below(3) {
                     0 => format!("{items}.iter().max().unwrap_or({})", self.literal(ty)),
                     1 => format!("{items}.iter().min().unwrap_or({})", self.literal(ty)),
-                    _ => format!("{items}.iter().sum::<{}>()", self.name(ty)),
+                    _ => format!("{items}.iter(){}", self.total(ty)),
                 })
             }
             _ => None,

@@ -39,7 +39,7 @@ pub mod sink {
     }
     pub fn handle(state: &mut State, message: Message, _ctx: &mut Context) {
         match message {
-            Message::Whole { d, .. } => state.messages += d,
+            Message::Whole { d, .. } => state.messages = state.messages.wrapping_add(d),
             _ => state.messages += 1,
         }
     }

@@ -116,7 +116,13 @@ impl Generator {
                     "/" | "%" => self.divisor(int, inner),
                     _ => self.expr(&ty, inner),
                 };
-                format!("{place} {op}= {value};")
+                match op {
+                    _ if self.risks_overflow() => format!("{place} {op}= {value};"),
+                    "+" | "-" => format!("{place} {op}= {value} % 2;"),
+                    "*" => format!("{place} *= {value} & 1;"),
+                    "<<" | ">>" => format!("{place} {op}= {value} & 7;"),
+                    _ => format!("{place} {op}= {value};"),
+                }
             }
             Type::Float(float) if self.random.chance(60) => {
                 let op = *self.random.pick(&["+", "-", "*", "/", "%"]);

@@ -68,6 +68,7 @@ impl Generator {
             let term = self.expr(ty, 2);
             let combined = match *by {
                 "min" | "max" => format!("{name} = {name}.{by}({term});"),
+                "+=" if self.random.chance(80) => format!("{name} += {term} % 2;"),
                 _ => format!("{name} {by} {term};"),
             };
             body.push(match self.random.chance(30) {

@@ -7,7 +7,7 @@ use crate::actor::{Actor, MessageOf};
 use crate::asker::{self, TRAILER_BYTES};
 use crate::event;
 use crate::hlc::Hlc;
-use crate::id::{ActorId, TypeId};
+use crate::id::{ActorId, Form, TypeId};
 use crate::message::{HEADER_BYTES, Header, Kind, Reason};
 use crate::queue::{Queue, Streak};
 
@@ -71,13 +71,17 @@ impl Outbox {
 
     /// Begins an event, and returns the zeroed room for its value. `key` is the stored text of the emitter's key.
     #[inline(always)]
-    pub(crate) fn reserve_event(&mut self, from: ActorId, value_bytes: usize, key: &[u8]) -> &mut [u8] {
+    pub(crate) fn reserve_event(&mut self, from: ActorId, value_bytes: usize, key: &[u8], form: Form) -> &mut [u8] {
         let bytes = event::payload_bytes(value_bytes, key.len());
         assert!(bytes <= self.payload_bytes_max, "a node refuses a type whose events exceed its slots");
         let stamp = self.next_stamp();
-        let at = payload_of(put_header(&mut self.away, Kind::Tell, event::receiver(from), from, bytes, stamp));
-        // SAFETY: there is room for the padded payload, and all of it is written before the slice is made.
+        let header = put_header(&mut self.away, Kind::Tell, event::receiver(from), from, bytes, stamp);
+        let at = payload_of(header);
+        // SAFETY: the header was just written. There is room for the padded payload, and all of it is written before the slice is made.
         let payload = unsafe {
+            if form != Form::Unknown {
+                header.write(header.read().with_form(form));
+            }
             at.write_bytes(0, bytes.next_multiple_of(8));
             std::slice::from_raw_parts_mut(at, bytes)
         };

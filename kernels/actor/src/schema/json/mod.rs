@@ -33,7 +33,8 @@ use serde_json::{Map, Number, Value, json};
 
 use crate::asker::is_waiting;
 use crate::decimal::Decimal;
-use crate::id::{ActorId, Key, KeyType, NUMBER, NameBuffer, TypeId};
+use crate::id::reserved::FAILED_TIMERS;
+use crate::id::{ActorId, Form, Key, KeyType, NUMBER, NameBuffer, TypeId, UntypedKey};
 use crate::plain::Plain;
 use crate::schema::{Enum, Field, Scalar, ScalarValue, Schema, Shape, Type, Variant};
 use crate::suggest::{self, excerpt};
@@ -109,8 +110,7 @@ impl TypeNames {
     /// Converts the 64 bits of a key to JSON, as in an actor id. For a `Text` or `Uuid` key, they are its hash.
     pub fn key_to_json(&self, of: KeyType, key: Key) -> Value {
         match (of, self.string_integers) {
-            (KeyType::Untyped, false) => key_to_json(key),
-            (KeyType::Untyped, true) => key.to_string().into(),
+            (KeyType::Untyped, _) => self.untyped_to_json(UntypedKey { key, form: Form::Unknown }),
             (_, false) => key.0.into(),
             (KeyType::U64, true) => key.0.to_string().into(),
             (KeyType::Text(_) | KeyType::Uuid, true) => format!("{NUMBER}{}", key.0).into(),
@@ -137,12 +137,15 @@ impl TypeNames {
         }
         Err(suggest::hint(text, self.names.iter().map(String::as_str)))
     }
-}
 
-/// Converts an untyped key to JSON. A key that is most likely a name becomes a string that [`Key::parse`] reads back as the same key. Any
-/// other becomes a number.
-pub fn key_to_json(key: Key) -> Value {
-    key.shown_name(&mut NameBuffer::default()).map_or_else(|| json!(key.0), Value::from)
+    /// Converts an untyped key to JSON. A name becomes a string that [`Key::parse`] reads back as the same key.
+    pub fn untyped_to_json(&self, untyped: UntypedKey) -> Value {
+        match untyped.shown_name(&mut NameBuffer::default()) {
+            Some(name) => name.into(),
+            None if self.string_integers => untyped.key.number().into(),
+            None => untyped.key.0.into(),
+        }
+    }
 }
 
 /// Encodes a schema as text, for [`schema_from_text`].
@@ -543,7 +546,7 @@ pub(crate) fn whole_number(value: &Value) -> Option<i128> {
 /// Reads the key of an actor id. Text is never hashed here, because a collision could not be detected without the text.
 fn parse_id_key(of: KeyType, text: &str) -> Result<Key, String> {
     match text.strip_prefix(NUMBER) {
-        Some(_) => Key::parse(text),
+        Some(_) => text.parse(),
         None if of.is_stored() => {
             Err(format!("an actor id holds only the hash of a `{of}` key: send the key in a field"))
         }
@@ -667,7 +670,7 @@ fn decode_fields(fields: &[Field], bytes: &[u8], names: &TypeNames) -> Value {
 }
 
 fn decode_actor_id(id: ActorId, names: &TypeNames) -> Value {
-    if id == ActorId::default() {
+    if id == ActorId::default() || id.type_id == FAILED_TIMERS {
         return Value::Null;
     }
     if is_timer(id) {

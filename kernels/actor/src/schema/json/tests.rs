@@ -178,8 +178,8 @@ fn the_ends_of_each_integer_fit_and_the_next_numbers_do_not() {
 fn keys_read_back_as_themselves() {
     for text in ["JFK", "12", "name:abc", "hash:abc", "7", "with sp"] {
         for key in Key::name(text).into_iter().chain([Key(0), Key(u64::MAX), Key::hashed(text)]) {
-            let read = match key_to_json(key) {
-                Value::String(text) => Key::parse(&text).unwrap(),
+            let read = match TypeNames::default().key_to_json(KeyType::Untyped, key) {
+                Value::String(text) => text.parse().unwrap(),
                 number => Key(number.as_u64().unwrap()),
             };
             assert_eq!(read, key);

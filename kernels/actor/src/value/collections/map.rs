@@ -138,7 +138,7 @@ unsafe impl<K: Plain, V: Plain, const N: usize> Plain for Map<K, V, N> {
             (("keys", Self::KEYS_AT, <[K; N]>::describe()), ("values", Self::VALUES_AT, <[V; N]>::describe()));
         describe(name, Self::SIZE, Self::ALIGN, [("len", 0, schema::Type::U32), keys, values])
     }
-    fn each_asker(&self, see: &mut dyn FnMut(ActorId)) {
+    fn each_asker(&self, see: &mut dyn FnMut(&ActorId)) {
         self.keys.each_asker(see);
         self.values.each_asker(see);
     }

@@ -132,7 +132,7 @@ unsafe impl<T: Plain, const N: usize> Plain for Ring<T, N> {
         let items = ("items", Self::ITEMS_AT, <[T; N]>::describe());
         describe(format!("Ring<{}, {N}>", T::describe().name()), Self::SIZE, Self::ALIGN, [head, len, items])
     }
-    fn each_asker(&self, see: &mut dyn FnMut(ActorId)) {
+    fn each_asker(&self, see: &mut dyn FnMut(&ActorId)) {
         self.items.each_asker(see);
     }
     #[inline(always)]

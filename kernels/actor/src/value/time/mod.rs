@@ -1,6 +1,6 @@
 //! Points in time and durations that actors can hold. Both are an `i64` of microseconds. A date is an `i64` of days.
 //!
-//! Arithmetic wraps, as it does in a handler. `kernels/compiler/src/front/times.rs` defines the same operations for handlers.
+//! An overflow panics, as it faults in a handler. `kernels/compiler/src/front/times.rs` defines the same operations for handlers.
 
 mod date;
 mod text;
@@ -102,7 +102,7 @@ macro_rules! time_type {
             $(
                 #[doc = concat!("Creates a value from ", $doc, ".")]
                 pub const fn $from(count: i64) -> $name {
-                    $name { micros: count.wrapping_mul($unit) }
+                    $name { micros: count.strict_mul($unit) }
                 }
             )*
 
@@ -116,7 +116,7 @@ macro_rules! time_type {
             type Output = $name;
 
             fn add(self, other: Duration) -> $name {
-                $name { micros: self.micros.wrapping_add(other.micros) }
+                $name { micros: self.micros.strict_add(other.micros) }
             }
         }
 
@@ -124,7 +124,7 @@ macro_rules! time_type {
             type Output = $name;
 
             fn sub(self, other: Duration) -> $name {
-                $name { micros: self.micros.wrapping_sub(other.micros) }
+                $name { micros: self.micros.strict_sub(other.micros) }
             }
         }
 
@@ -232,7 +232,7 @@ impl Duration {
 
     /// Returns the duration without its sign.
     pub const fn abs(self) -> Duration {
-        Duration { micros: self.micros.wrapping_abs() }
+        Duration { micros: self.micros.strict_abs() }
     }
 }
 
@@ -240,7 +240,7 @@ impl Sub for Timestamp {
     type Output = Duration;
 
     fn sub(self, earlier: Timestamp) -> Duration {
-        Duration { micros: self.micros.wrapping_sub(earlier.micros) }
+        Duration { micros: self.micros.strict_sub(earlier.micros) }
     }
 }
 
@@ -248,7 +248,7 @@ impl Mul<i64> for Duration {
     type Output = Duration;
 
     fn mul(self, factor: i64) -> Duration {
-        Duration { micros: self.micros.wrapping_mul(factor) }
+        Duration { micros: self.micros.strict_mul(factor) }
     }
 }
 
@@ -256,7 +256,7 @@ impl Div<i64> for Duration {
     type Output = Duration;
 
     fn div(self, divisor: i64) -> Duration {
-        Duration { micros: self.micros.wrapping_div(divisor) }
+        Duration { micros: self.micros.strict_div(divisor) }
     }
 }
 
@@ -264,7 +264,7 @@ impl Neg for Duration {
     type Output = Duration;
 
     fn neg(self) -> Duration {
-        Duration { micros: self.micros.wrapping_neg() }
+        Duration { micros: self.micros.strict_neg() }
     }
 }
 

@@ -4,8 +4,7 @@ use super::*;
 use crate::faults::CheckKind;
 
 impl Lower<'_> {
-    pub(super) fn binary(&mut self, op: BinOp, of: &Ty, [a, b]: [Value; 2], right: &Expr, line: u32) -> Value {
-        let is_int = matches!(of, Ty::Int(_));
+    pub(super) fn binary(&mut self, op: BinOp, of: &Ty, [a, b]: [Value; 2], right: &Expr, whole: &Expr) -> Value {
         let [a, b] = match of {
             Ty::Enum(_) => [a, b].map(|value| Value { text: format!("{}.tag", value.text), ..value }),
             Ty::Struct(id) => {
@@ -20,18 +19,16 @@ impl Lower<'_> {
             BinOp::Mul => "mul",
             BinOp::Div | BinOp::Rem => {
                 let function = if op == BinOp::Div { "div" } else { "rem" };
-                if is_int && !faults::known_divisor(right) {
-                    return self.checked_division(function, [a, b], &right.ty, line);
-                }
-                function
+                return self.division(function, vec![a, b], right, whole);
             }
             BinOp::BitAnd => "bit_and",
             BinOp::BitOr => "bit_or",
             BinOp::BitXor => "bit_xor",
             BinOp::Shl | BinOp::Shr => {
                 let function = if op == BinOp::Shl { "shl" } else { "shr" };
-                let count = Value { text: format!("rh::cast<rh::u32>({})", b.text), ..b };
-                return apply(function, &[a, count]);
+                let mut values = self.fitting("shift", vec![a, b], [of, &right.ty], whole);
+                values[1].text = format!("rh::cast<rh::u32>({})", values[1].text);
+                return apply(function, &values);
             }
             BinOp::Eq => "eq",
             BinOp::Ne => "ne",
@@ -40,13 +37,32 @@ impl Lower<'_> {
             BinOp::Gt => "gt",
             BinOp::Ge => "ge",
         };
-        apply(function, &[a, b])
+        apply(function, &self.fitting(function, vec![a, b], [of, &right.ty], whole))
     }
 
-    fn checked_division(&mut self, function: &str, [a, b]: [Value; 2], ty: &Ty, line: u32) -> Value {
-        let b = self.hold(b, ty);
-        self.fault_if(format!("rh::is_zero({})", b.text), "division_by_zero", line);
-        apply(function, &[a, b])
+    fn division(&mut self, function: &str, operands: Vec<Value>, divisor: &Expr, whole: &Expr) -> Value {
+        let mut operands = self.fitting("div", operands, [&divisor.ty; 2], whole);
+        if matches!(divisor.ty, Ty::Int(_)) && !faults::known_divisor(divisor) {
+            operands[1] = self.hold(operands[1].clone(), &divisor.ty);
+            self.fault_if(format!("rh::is_zero({})", operands[1].text), "division_by_zero", line(whole.span));
+        }
+        apply(function, &operands)
+    }
+
+    /// Returns the operands of an operation. If `whole` is strict, it first checks that the operation does not overflow.
+    pub(super) fn fitting<'t>(
+        &mut self,
+        operation: &str,
+        operands: Vec<Value>,
+        types: impl IntoIterator<Item = &'t Ty>,
+        whole: &Expr,
+    ) -> Vec<Value> {
+        if !whole.is_strict {
+            return operands;
+        }
+        let held: Vec<Value> = operands.into_iter().zip(types).map(|(operand, ty)| self.hold(operand, ty)).collect();
+        self.fault_if(apply(&format!("overflowing_{operation}"), &held).text, "overflowed", line(whole.span));
+        held
     }
 
     pub(super) fn short_circuit(&mut self, left: &Expr, right: &Expr, operator: &str) -> Option<Value> {
@@ -122,8 +138,9 @@ impl Lower<'_> {
         Some(Value::unit())
     }
 
-    pub(super) fn builtin(&mut self, builtin: Builtin, arguments: &[Expr], result: &Ty, line: u32) -> Option<Value> {
+    pub(super) fn builtin(&mut self, builtin: Builtin, arguments: &[Expr], whole: &Expr) -> Option<Value> {
         use Builtin::*;
+        let result = &whole.ty;
         let values = self.exprs(arguments)?;
         let function = match builtin {
             WrappingAdd => "add",
@@ -153,11 +170,7 @@ impl Lower<'_> {
             IsNegative => "is_negative",
             DivEuclid | RemEuclid => {
                 let function = if builtin == DivEuclid { "div_euclid" } else { "rem_euclid" };
-                if !faults::known_divisor(&arguments[1]) {
-                    let values = [values[0].clone(), values[1].clone()];
-                    return Some(self.checked_division(function, values, result, line));
-                }
-                function
+                return Some(self.division(function, values, &arguments[1], whole));
             }
             IsPowerOfTwo => "is_power_of_two",
             Min => "min",
@@ -168,7 +181,11 @@ impl Lower<'_> {
                 }
                 let low = self.hold(values[1].clone(), result);
                 let high = self.hold(values[2].clone(), result);
-                self.fault_if(format!("rh::bounds_crossed({}, {})", low.text, high.text), "clamp_bounds", line);
+                self.fault_if(
+                    format!("rh::bounds_crossed({}, {})", low.text, high.text),
+                    "clamp_bounds",
+                    line(whole.span),
+                );
                 return Some(apply("clamp", &[values[0].clone(), low, high]));
             }
             Check(index) => {
@@ -194,6 +211,6 @@ impl Lower<'_> {
             ToBits => "to_bits",
             FromBits => "from_bits",
         };
-        Some(apply(function, &values))
+        Some(apply(function, &self.fitting(function, values, arguments.iter().map(|argument| &argument.ty), whole)))
     }
 }

@@ -1,4 +1,4 @@
-//! Operators, calls and built-in methods as Rust. Arithmetic wraps, and operations that can fault are checked.
+//! Operators, calls and built-in methods as Rust. Arithmetic is the same in debug and release builds.
 
 use super::*;
 use crate::faults::CheckKind;
@@ -12,17 +12,18 @@ impl Emitter<'_> {
         a: TokenStream,
         b: TokenStream,
         right: &Expr,
-        span: Span,
+        whole: &Expr,
     ) -> TokenStream {
+        let span = whole.span;
         let plain = |operator: TokenStream| quote_spanned!(span=> (#a) #operator (#b));
         match (op, of) {
-            (BinOp::Add, Ty::Int(int)) => method(*int, "wrapping_add", [a, b], span),
-            (BinOp::Sub, Ty::Int(int)) => method(*int, "wrapping_sub", [a, b], span),
-            (BinOp::Mul, Ty::Int(int)) => method(*int, "wrapping_mul", [a, b], span),
-            (BinOp::Div, Ty::Int(int)) => self.division(*int, "div", a, b, right, span),
-            (BinOp::Rem, Ty::Int(int)) => self.division(*int, "rem", a, b, right, span),
-            (BinOp::Shl, Ty::Int(int)) => method(*int, "wrapping_shl", [a, quote!((#b) as u32)], span),
-            (BinOp::Shr, Ty::Int(int)) => method(*int, "wrapping_shr", [a, quote!((#b) as u32)], span),
+            (BinOp::Add, Ty::Int(int)) => arithmetic(*int, "add", [a, b], whole),
+            (BinOp::Sub, Ty::Int(int)) => arithmetic(*int, "sub", [a, b], whole),
+            (BinOp::Mul, Ty::Int(int)) => arithmetic(*int, "mul", [a, b], whole),
+            (BinOp::Div, Ty::Int(int)) => self.division(*int, "div", a, b, right, whole),
+            (BinOp::Rem, Ty::Int(int)) => self.division(*int, "rem", a, b, right, whole),
+            (BinOp::Shl, Ty::Int(int)) => method(*int, "wrapping_shl", [a, shift_count(*int, b, whole)], span),
+            (BinOp::Shr, Ty::Int(int)) => method(*int, "wrapping_shr", [a, shift_count(*int, b, whole)], span),
             (BinOp::Add, _) => plain(quote!(+)),
             (BinOp::Sub, _) => plain(quote!(-)),
             (BinOp::Mul, _) => plain(quote!(*)),
@@ -41,12 +42,29 @@ impl Emitter<'_> {
         }
     }
 
-    fn division(&self, int: Int, name: &str, a: TokenStream, b: TokenStream, right: &Expr, span: Span) -> TokenStream {
-        if faults::known_divisor(right) {
-            return method(int, &format!("wrapping_{name}"), [a, b], span);
+    fn division(
+        &self,
+        int: Int,
+        name: &str,
+        a: TokenStream,
+        b: TokenStream,
+        right: &Expr,
+        whole: &Expr,
+    ) -> TokenStream {
+        let (span, line) = (whole.span, line(whole.span));
+        let divide = |a: TokenStream, b: TokenStream| {
+            if faults::known_divisor(right) {
+                return method(int, &format!("wrapping_{name}"), [a, b], span);
+            }
+            let name = Ident::new(name, span);
+            quote_spanned!(span=> ::ringhold::rt::arith::#name(#a, #b, #line)?)
+        };
+        if !whole.is_strict {
+            return divide(a, b);
         }
-        let (name, line) = (Ident::new(name, span), line(span));
-        quote_spanned!(span=> ::ringhold::rt::arith::#name(#a, #b, #line)?)
+        let (dividend, divisor) = (ours("dividend"), ours("divisor"));
+        let result = divide(quote!(#dividend), quote!(#divisor));
+        quote_spanned!(span=> ({ let (#dividend, #divisor) = ::ringhold::rt::arith::divisible(#a, #b, #line)?; #result }))
     }
 
     pub(super) fn call(&self, id: usize, arguments: &[Argument], to_twin: bool, span: Span) -> TokenStream {
@@ -97,8 +115,9 @@ impl Emitter<'_> {
         }
     }
 
-    pub(super) fn builtin(&self, builtin: Builtin, arguments: &[Expr], span: Span) -> TokenStream {
+    pub(super) fn builtin(&self, builtin: Builtin, arguments: &[Expr], whole: &Expr) -> TokenStream {
         use Builtin::*;
+        let span = whole.span;
         let receiver = &arguments[0].ty;
         let values: Vec<_> = arguments.iter().map(|argument| self.expr(argument)).collect();
         let inherent = |name: &str| {
@@ -124,6 +143,7 @@ impl Emitter<'_> {
                 let product = inherent("overflowing_mul");
                 quote_spanned!(span=> #product.1)
             }
+            Pow if whole.is_strict => exact(inherent("checked_pow"), span),
             Pow => inherent("wrapping_pow"),
             RotateLeft => inherent("rotate_left"),
             RotateRight => inherent("rotate_right"),
@@ -135,6 +155,7 @@ impl Emitter<'_> {
             ReverseBits => inherent("reverse_bits"),
             AbsDiff => inherent("abs_diff"),
             UnsignedAbs => inherent("unsigned_abs"),
+            Abs if whole.is_strict => exact(inherent("checked_abs"), span),
             Abs => inherent("wrapping_abs"),
             Signum => inherent("signum"),
             IsPositive => inherent("is_positive"),
@@ -144,7 +165,7 @@ impl Emitter<'_> {
                     unreachable!("only integers are divided so, by one divisor")
                 };
                 let name = if builtin == DivEuclid { "div_euclid" } else { "rem_euclid" };
-                self.division(*int, name, a.clone(), b.clone(), &arguments[1], span)
+                self.division(*int, name, a.clone(), b.clone(), &arguments[1], whole)
             }
             IsPowerOfTwo => inherent("is_power_of_two"),
             Min if is_float => own("least"),
@@ -236,7 +257,35 @@ impl Emitter<'_> {
     }
 }
 
-pub(super) fn method<const N: usize>(int: Int, name: &str, arguments: [TokenStream; N], span: Span) -> TokenStream {
+/// Emits an operation that wraps, unless `whole` is strict.
+pub(super) fn arithmetic<const N: usize>(
+    int: Int,
+    name: &str,
+    operands: [TokenStream; N],
+    whole: &Expr,
+) -> TokenStream {
+    if whole.is_strict {
+        exact(method(int, &format!("checked_{name}"), operands, whole.span), whole.span)
+    } else {
+        method(int, &format!("wrapping_{name}"), operands, whole.span)
+    }
+}
+
+fn exact(checked: TokenStream, span: Span) -> TokenStream {
+    let line = line(span);
+    quote_spanned!(span=> ::ringhold::rt::arith::exact(#checked, #line)?)
+}
+
+fn shift_count(of: Int, count: TokenStream, whole: &Expr) -> TokenStream {
+    let (span, bits, line) = (whole.span, of.bits(), line(whole.span));
+    if whole.is_strict {
+        quote_spanned!(span=> ::ringhold::rt::arith::shift_count(#count, #bits, #line)?)
+    } else {
+        quote!((#count) as u32)
+    }
+}
+
+fn method<const N: usize>(int: Int, name: &str, arguments: [TokenStream; N], span: Span) -> TokenStream {
     let (int, name) = (int_ident(int), Ident::new(name, span));
     quote_spanned!(span=> #int::#name(#(#arguments),*))
 }

@@ -3,10 +3,6 @@
 use super::*;
 use crate::large::{self, InPlace, Piece};
 
-fn ours(name: &str) -> Ident {
-    Ident::new(name, Span::mixed_site())
-}
-
 impl Emitter<'_> {
     /// Returns an expression's code, preceded by the saves that it needs.
     pub(super) fn after_saves(&self, expr: &Expr, code: TokenStream) -> TokenStream {
@@ -81,20 +77,21 @@ impl Emitter<'_> {
     }
 
     /// Evaluates the value first, and then the place, only once.
-    pub(super) fn assign_op(&self, op: BinOp, place: &Place, value: &Expr, span: Span) -> TokenStream {
+    pub(super) fn assign_op(&self, op: BinOp, place: &Place, value: &Expr, whole: &Expr) -> TokenStream {
+        let span = whole.span;
         let (of, held, value_tokens) = (&place.ty, ours("value"), self.expr(value));
         let indexed = place.projections.iter().any(|projection| matches!(projection, Projection::Index { .. }));
         if indexed || self.saves(place) {
             let (target, find) = (ours("target"), self.target(place, span));
-            let result = self.binary(op, of, quote!(*#target), quote!(#held), value, span);
+            let result = self.binary(op, of, quote!(*#target), quote!(#held), value, whole);
             return quote_spanned!(span=> { let #held = #value_tokens; #find *#target = #result; });
         }
         let place_tokens = self.place(place);
         if matches!(value.kind, ExprKind::Int(_) | ExprKind::Float(_) | ExprKind::Bool(_)) {
-            let result = self.binary(op, of, quote!(#place_tokens), value_tokens, value, span);
+            let result = self.binary(op, of, quote!(#place_tokens), value_tokens, value, whole);
             return quote_spanned!(span=> #place_tokens = #result);
         }
-        let result = self.binary(op, of, quote!(#place_tokens), quote!(#held), value, span);
+        let result = self.binary(op, of, quote!(#place_tokens), quote!(#held), value, whole);
         quote_spanned!(span=> { let #held = #value_tokens; #place_tokens = #result; })
     }
 

@@ -27,7 +27,7 @@ pub mod prices {
 
     /// Returns a different number on each call.
     pub fn random(seed: &mut u64) -> u64 {
-        *seed = *seed * 6364136223846793005 + 1442695040888963407;
+        *seed = seed.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
         *seed >> 33
     }
 }

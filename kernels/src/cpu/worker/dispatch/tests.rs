@@ -30,7 +30,7 @@ pub mod fan {
     }
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
-        state.seen = (state.seen * 31) ^ ctx.now() ^ ctx.random();
+        state.seen = state.seen.wrapping_mul(31) ^ ctx.now() ^ ctx.random();
         match message {
             Message::Spread { count, receivers, divisor } => {
                 for number in 0..count {

@@ -39,7 +39,7 @@ pub mod cell {
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
             Message::Note { number } => {
-                state.seen = (state.seen * 31) ^ ctx.random();
+                state.seen = state.seen.wrapping_mul(31) ^ ctx.random();
                 if number > 0 {
                     state.seen += 1 / (state.seen % 43);
                     if state.seen % 13 == 0 {

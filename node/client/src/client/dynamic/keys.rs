@@ -2,7 +2,7 @@
 
 use std::sync::Once;
 
-use ringhold_actor::id::{FullKey, Key, KeyType};
+use ringhold_actor::id::{Form, FullKey, Key, KeyType};
 use ringhold_actor::schema::Schema;
 use ringhold_wire::wire::{ActorState, ActorType, NamedActor};
 use serde_json::Value;
@@ -31,8 +31,15 @@ pub fn key_from_json(of: &ActorType, value: &Value) -> Result<FullKey, Error> {
     of.schema.key_type().of_json(value).map_err(|why| invalid(format!("invalid key: {why}")))
 }
 
-/// Fails if a state belongs to another key with the same hash. Nodes find actors by the hash alone.
-pub fn check_owner(schema: &Schema, key: &FullKey, state: &[u8]) -> Result<(), Error> {
+/// Fails if an actor with this form and this state has another key. Nodes find actors by their 64 bits alone.
+pub fn check_owner(schema: &Schema, key: &FullKey, form: Form, state: &[u8]) -> Result<(), Error> {
+    if key.form().conflicts_with(form) {
+        let (name, owner) = (&schema.name, key.clone().with_form(form));
+        return Err(refusal(
+            Code::KeyCollision,
+            format!("{name} {key} does not exist, and {name} {owner} has the same 64 bits"),
+        ));
+    }
     match (key.text(), schema.key_in_state(key.key, state).text()) {
         (Some(wanted), Some(owner)) if wanted != owner => Err(refusal(
             Code::KeyCollision,
@@ -45,13 +52,13 @@ pub fn check_owner(schema: &Schema, key: &FullKey, state: &[u8]) -> Result<(), E
 /// Returns an actor's state. `actor` is the request for `key`.
 pub async fn inspect(admin: &Admin, of: &ActorType, key: &FullKey, actor: NamedActor) -> Result<ActorState, Error> {
     let found = admin.inspect(actor).await?;
-    check_owner(&of.schema, key, &found.state)?;
+    check_owner(&of.schema, key, found.form, &found.state)?;
     Ok(found)
 }
 
-/// Checks that stopping or deleting `actor` would not hit another key with the same hash.
+/// Checks that stopping or deleting `actor` would not hit another key with the same 64 bits.
 pub async fn check_target(admin: &Admin, of: &ActorType, key: &FullKey, actor: &NamedActor) -> Result<(), Error> {
-    if key.text().is_none() {
+    if key.text().is_none() && key.form() == Form::Unknown {
         return Ok(());
     }
     match inspect(admin, of, key, actor.clone()).await {
@@ -60,14 +67,15 @@ pub async fn check_target(admin: &Admin, of: &ActorType, key: &FullKey, actor: &
     }
 }
 
-/// Completes a key of which a node has reported only the 64 bits, as in traces. The text comes from the actor's state, and remains
+/// Completes a key of which a node has reported only the 64 bits, as in traces. The text and the form come from the actor, and remain
 /// unknown if that cannot be read.
 pub async fn look_up_key(admin: &Admin, of: &Schema, key: Key, tenant: Option<&str>) -> FullKey {
     let bare = of.key_type().without_text(key);
-    if !of.key_type().is_stored() {
+    let may_have_form = of.key_type() == KeyType::Untyped && Form::of_number(key) != Form::Unknown;
+    if !of.key_type().is_stored() && !may_have_form {
         return bare;
     }
     let (typed, tenant) = (bare.to_string(), tenant.map(String::from));
     let found = admin.inspect(NamedActor { type_id: of.type_id(), key: key.into(), typed, tenant }).await;
-    found.map_or(bare, |found| of.key_in_state(key, &found.state))
+    found.map_or(bare, |found| of.key_in_state(key, &found.state).with_form(found.form))
 }

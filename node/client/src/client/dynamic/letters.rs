@@ -72,7 +72,9 @@ impl DecodedLetter {
         let (receiver, sender) = (letter.to(), letter.from());
         let bare = |id: ActorId| names.key_type(id.type_id).without_text(id.key);
         let to = schema.filter(|schema| payload.len() >= schema.message.size());
-        let to = to.map_or_else(|| bare(receiver), |schema| schema.key_in_message(receiver.key, payload));
+        let to = to
+            .map_or_else(|| bare(receiver), |schema| schema.key_in_message(receiver.key, payload))
+            .with_form(letter.to_form);
         let from = if sender == receiver { to.clone() } else { bare(sender) };
         let text = |id: ActorId, key: &FullKey| {
             if id.is_client() { "a client".into() } else { format!("{} {key}", names.name(id.type_id)) }

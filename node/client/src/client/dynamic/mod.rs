@@ -125,7 +125,7 @@ pub fn state_json(
     })?;
     Ok(json!({
         "type": found.schema.name,
-        "key": found.schema.key_in_state(key, &actor.state).to_json(names),
+        "key": found.schema.key_in_state(key, &actor.state).with_form(actor.form).to_json(names),
         "device": actor.device,
         "worker": actor.worker,
         "handled": actor.handled,

@@ -35,7 +35,8 @@ impl KeyRows {
         let (mut packed, mut state) = (Vec::new(), vec![0; self.state.size()]);
         for key in keys {
             key.write(&self.state, &mut state);
-            self.selection.pack(&Row { key: key.key, handled: 0, faults: 0, state: &state }, &mut packed);
+            self.selection
+                .pack(&Row { key: key.key, handled: key.form().join(0), faults: 0, state: &state }, &mut packed);
         }
         Rows::new(self.selection.clone(), packed).expect("only whole rows were packed")
     }

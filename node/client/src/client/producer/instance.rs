@@ -78,7 +78,7 @@ impl Instance {
     }
 
     async fn send(&self, shard: usize, payload: &[u8]) -> Result<Asked, Error> {
-        let (shared, to) = (self.client.shared(), ActorId::new(RECEIVER_TYPE, Key::of_shard(shard as u32)));
+        let (shared, to) = (self.client.shared(), ActorId::new(RECEIVER_TYPE, Key::of_shard(shard as u32)).into());
         let extra = Extra { bytes: payload.len(), is_tell: false };
         let push = || shared.try_ask_as(Kind::ProducerRequest, to, 0, extra, |room| room.copy_from_slice(payload));
         let ticket = shared.unless_stuck(link_of(shard), shared.when_room(push)).await?;

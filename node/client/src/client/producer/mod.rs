@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use ringhold_actor::actor::MessageOf;
-use ringhold_actor::id::{ActorId, AsKey, SHARDS};
+use ringhold_actor::id::{AsKey, Recipient, SHARDS};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::producer::{
     Claim, FINGERPRINT_BYTES_MAX, LISTED_MAX, OFFSET_MAX, ProducerInfo, Request, Response, check_name,
@@ -173,7 +173,8 @@ impl Producer {
     }
 
     /// Like [`Producer::tell_at`], with the arguments of [`Client::tell_raw`].
-    pub async fn tell_raw(&mut self, offset: u64, to: ActorId, payload: &[u8]) -> Result<(), Error> {
+    pub async fn tell_raw(&mut self, offset: u64, to: impl Into<Recipient>, payload: &[u8]) -> Result<(), Error> {
+        let to: Recipient = to.into();
         if offset >= self.start {
             return self.send(offset, to, payload).await.map(|_| ());
         }
@@ -286,7 +287,7 @@ impl Producer {
     }
 
     /// Pushes one message when there is room, and returns its number.
-    pub(super) async fn send(&mut self, offset: u64, to: ActorId, payload: &[u8]) -> Result<u64, Error> {
+    pub(super) async fn send(&mut self, offset: u64, to: Recipient, payload: &[u8]) -> Result<u64, Error> {
         check_offset(self.lowest_offset(), offset)?;
         let shared = self.client().shared();
         let push = || {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_actor::actor::Actor;
-use ringhold_actor::id::Key;
+use ringhold_actor::id::{Form, Key};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::Schema;
 use ringhold_table::{Filter, Rows, Selection, state_hash};
@@ -215,7 +215,7 @@ fn typed<A: Actor>(rows: &Rows) -> Result<Vec<ActorRow<A>>, TableError> {
         let state = state.ok_or_else(|| {
             failed(Code::StateLayout, format!("the state of `{}` {} is not one of its type", A::NAME, row.key))
         })?;
-        Ok(ActorRow { key: row.key, handled: row.handled, faults: row.faults, state })
+        Ok(ActorRow { key: row.key, handled: Form::split(row.handled).0, faults: row.faults, state })
     };
     (0..rows.len()).map(each).collect()
 }

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::id::{ActorId, Form, Key, TypeId};
 use ringhold_actor::message::{Header, Inspected, Kind, Reason};
 use ringhold_actor::outbox::shard_of;
 use ringhold_kernels::segment::Segment;
@@ -332,7 +332,9 @@ impl Actors {
             let (actors, id) = (self.clone(), *id);
             async move {
                 match actors.ask_actor(id, None, Inspected::NO_BYTES).await {
-                    Ok((header, payload)) => Some(Ok((id, (Hlc(header.hlc), Inspected::split(&payload)?.0.handled)))),
+                    Ok((header, payload)) => {
+                        Some(Ok((id, (Hlc(header.hlc), Form::split(Inspected::split(&payload)?.0.handled).0))))
+                    }
                     Err(failed) if failed.reason() == Some(Reason::TooLarge) => Some(Err(failed)),
                     Err(_) => None,
                 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use ringhold_actor::id::ActorId;
+use ringhold_actor::id::{ActorId, Form};
 use ringhold_actor::message::{Inspected, payload_bytes_max};
 use ringhold_wire::wire::{ActorState, Code, Failed, Request, Response};
 
@@ -44,12 +44,14 @@ impl Actors {
         };
         let (about, state) = self.read(id, actor.state_bytes).await?;
         self.check_lease(false).await?;
+        let (handled, form) = Form::split(about.handled);
         Ok(ActorState {
             type_id: actor.type_id,
             key: id.key.into(),
+            form,
             device: device.name.clone(),
             worker: about.worker,
-            handled: about.handled,
+            handled,
             faults: about.faults,
             layout_hash: actor.layout_hash,
             state,

@@ -77,7 +77,7 @@ async fn attempt(cluster: &Cluster, request: &Deploy, is_last: bool) -> Result<D
     let skips_silent = is_rollback && is_last;
     let Prepared { revision, types, plan } = prepare(cluster, &state, source, request, skips_silent).await?;
     if request.is_check {
-        return Ok(Deployed { revision: revision.revision().clone(), is_new: true, plan });
+        return Ok(Deployed { revision: revision.revision(), is_new: true, plan });
     }
     let runs = state.nodes.iter().map(|(node, member)| (*node, member.incarnation)).collect();
     let kept = wire::encode(&plan).ok().filter(|plan| plan.len() <= PLAN_BYTES_MAX).unwrap_or_default();

@@ -155,6 +155,7 @@ impl Letters {
             reason: letter.reason as u8,
             to_type: self.router.registry.plain(to.type_id),
             to_key: to.key.into(),
+            to_form: letter.header.form(),
             from_type: self.router.registry.plain(from.type_id),
             from_key: from.key.into(),
             payload,

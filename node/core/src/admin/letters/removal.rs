@@ -252,7 +252,8 @@ impl Letters {
         }
         let from = if letter.header.from().is_client() { client_id(OWN_SESSION, 0) } else { letter.header.from() };
         let kind = if letter.header.is(Kind::Every) { Kind::Every } else { Kind::Tell };
-        let header = Header::new(kind, letter.header.to(), from, payload.len(), self.router.now());
+        let header = Header::new(kind, letter.header.to(), from, payload.len(), self.router.now())
+            .with_form(letter.header.form());
         // Otherwise it would be quarantined immediately, like other messages of its kind.
         Ok(if letter.reason == Reason::Poison { header.sent_again() } else { header })
     }

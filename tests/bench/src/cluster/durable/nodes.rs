@@ -1,5 +1,6 @@
 //! Ringhold's side: one node, or two nodes that both sync each commit. The first node owns all accounts.
 
+use ringhold_actor::id::Recipient;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use ringhold::Key;
 use ringhold::client::{Client, Messages};
-use ringhold::rt::{ActorId, Plain};
+use ringhold::rt::Plain;
 use ringhold_wire::wire::admin::{self, Status};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Handle;
@@ -184,8 +185,8 @@ impl Messages for Deposits<'_> {
         self.keys.len()
     }
 
-    fn to(&self, row: usize) -> (ActorId, usize) {
-        (wallet::id(Key(self.keys[row])), self.payload.len())
+    fn to(&self, row: usize) -> (Recipient, usize) {
+        (wallet::id(Key(self.keys[row])).into(), self.payload.len())
     }
 
     fn write(&self, _row: usize, payload: &mut [u8]) {

@@ -1,4 +1,4 @@
-//! The cost of running actors from a source file: for each message, and for the start of a node.
+//! The cost of running actors from a source file, for each message and for the start of a node, and the cost of overflow checks.
 
 #[allow(dead_code)]
 #[path = "../../../../../node/examples/order_book.rs"]
@@ -46,7 +46,7 @@ const SOURCES: [&str; 5] = [
 ];
 
 const METHOD: &str = "Another thread feeds one worker through its ring, and reads the replies. The time until all is handled is divided \
-    by the handled messages, including those between actors. The two sides alternate, each turn on a new device. A node's start \
+    by the handled messages, including those between actors. The sides alternate, each turn on a new device. A node's start \
     is timed until it listens, with a new data directory.";
 
 /// How many messages are pushed between two rings of the worker's bell.
@@ -57,21 +57,21 @@ type Messages = Vec<(Header, Vec<u8>)>;
 pub fn run(quick: bool, report: &mut Report) -> Result<(), Failure> {
     report.section("Actors from a source file", METHOD);
     let (count, turns) = if quick { (4_000, 1) } else { (1_000_000, 15) };
-    let registries = [compiled_in()?, from_source()?].map(Arc::new);
+    let registries = [compiled_in()?, from_source("")?, from_source("\n//@ arithmetic wraps")?].map(Arc::new);
     let (mut rows, mut raw) = (Vec::new(), json!({}));
     for (name, messages) in cases(count) {
         let turn = |turn: usize| {
-            let mut ns = [0.0; 2];
-            [turn % 2, 1 - turn % 2].into_iter().for_each(|side| ns[side] = message_ns(&registries[side], &messages));
+            let mut ns = [0.0; 3];
+            (turn..turn + 3).map(|side| side % 3).for_each(|side| ns[side] = message_ns(&registries[side], &messages));
             ns
         };
-        let samples: Vec<[f64; 2]> = (0..turns).map(turn).collect();
+        let samples: Vec<[f64; 3]> = (0..turns).map(turn).collect();
         let [native, source] = [0, 1].map(|side| median(&samples.iter().map(|turn| turn[side]).collect::<Vec<_>>()));
-        let ratios: Vec<f64> = samples.iter().map(|[native, source]| source / native).collect();
-        rows.push(vec![name.into(), format!("{native:.0}"), format!("{source:.0}"), spread(&ratios, 2)]);
+        let ratio_to = |side: usize| spread(&samples.iter().map(|turn| turn[1] / turn[side]).collect::<Vec<_>>(), 2);
+        rows.push(vec![name.into(), format!("{native:.0}"), format!("{source:.0}"), ratio_to(0), ratio_to(2)]);
         raw[name] = json!(samples);
     }
-    report.table(&["case", "compiled in, ns", "from source, ns", "ratio"], &rows);
+    report.table(&["case", "compiled in, ns", "from source, ns", "ratio", "ratio to wrapping arithmetic"], &rows);
 
     let starts: Vec<[f64; 2]> =
         (0..turns).map(|_| Ok([start_ms(None)?, start_ms(Some(ORDER_BOOK))?])).collect::<Result<_, Failure>>()?;
@@ -89,9 +89,9 @@ fn compiled_in() -> Result<Registry, Failure> {
     Ok(registry)
 }
 
-fn from_source() -> Result<Registry, Failure> {
+fn from_source(ending: &str) -> Result<Registry, Failure> {
     let lines = SOURCES.iter().flat_map(|source| source.lines()).filter(|line| !line.starts_with("//!"));
-    let source = lines.collect::<Vec<_>>().join("\n");
+    let source = lines.collect::<Vec<_>>().join("\n") + ending;
     let (_, program) = ringhold_source::compile(&source).map_err(|refusal| format!("{refusal:?}"))?;
     let mut registry = Registry::new();
     // SAFETY: this process has compiled it.

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use ringhold_actor::asker;
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::{ActorId, Key, TypeId};
+use ringhold_actor::id::{ActorId, Form, Key, KeyType, TypeId, UntypedKey};
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::registry::ActorType;
 use ringhold_actor::schema::Schema;
@@ -85,7 +85,7 @@ impl ImportedActors {
             self.states.extend_from_slice(state);
             return Ok(());
         }
-        self.check_same_key(key, place, state)?;
+        self.check_same_key(key, place, handled, state)?;
         self.repeated += 1;
         if self.existing == Existing::Replace {
             self.heads[place] = (key, handled, faults);
@@ -94,8 +94,15 @@ impl ImportedActors {
         Ok(())
     }
 
-    /// Checks that the row at `place` has the same key as another state with the same hash.
-    fn check_same_key(&self, key: Key, place: usize, other: &[u8]) -> Result<(), String> {
+    /// Checks that the row at `place` has the same key as another actor with the same 64 bits, which has this count and this state.
+    fn check_same_key(&self, key: Key, place: usize, handled: u64, other: &[u8]) -> Result<(), String> {
+        let [row, stored] = [self.heads[place].1, handled].map(|count| UntypedKey { key, form: Form::split(count).1 });
+        if self.schema.key_type() == KeyType::Untyped && row.form.conflicts_with(stored.form) {
+            let name = &self.schema.name;
+            return Err(format!(
+                "the keys `{row}` and `{stored}` of `{name}` have the same 64 bits: change one of them"
+            ));
+        }
         if self.schema.state.key_at(self.schema.key_type()).is_none() {
             return Ok(());
         }
@@ -230,7 +237,7 @@ impl Edit {
                         }
                         EditAction::Import(actors) => {
                             let Some(&place) = actors.places.get(&id.key) else { return Ok(()) };
-                            actors.check_same_key(id.key, place, state).map_err(EditError::KeyCollision)?;
+                            actors.check_same_key(id.key, place, handled, state).map_err(EditError::KeyCollision)?;
                             exists[place] = true;
                         }
                     }

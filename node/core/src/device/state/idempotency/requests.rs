@@ -1,7 +1,7 @@
 //! Compares a repeat with the first message of its key, which may have had another layout.
 
 use ringhold_actor::former::Version;
-use ringhold_actor::id::TypeId;
+use ringhold_actor::id::{Form, TypeId};
 use ringhold_actor::message::Header;
 use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_wire::idempotency::{CLAIM, message_hash};
@@ -13,6 +13,7 @@ pub(super) type Layout = u32;
 /// Identifies the first message of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
+    /// The hash of a meaning is XORed with the [`Form`] of the actor's key.
     pub hash: u64,
     pub layout: Layout,
     /// Whether the hash is that of the message's meaning. Otherwise it is that of its bytes.
@@ -32,7 +33,7 @@ impl Request {
         };
         let mut meaning = Vec::new();
         of.schema.write_meaning(payload, &mut meaning);
-        Request { hash: message_hash(&meaning), layout, is_by_meaning: true }
+        Request { hash: message_hash(&meaning) ^ header.form() as u64, layout, is_by_meaning: true }
     }
 
     /// Whether this message is known to differ from the first. If they cannot be compared, it counts as a repeat, which has no effect.
@@ -60,7 +61,9 @@ impl Request {
         }
         let mut meaning = Vec::new();
         now.schema.write_meaning_as_in(then, payload, &mut meaning);
-        self.hash != message_hash(&meaning)
+        // A name must not get the reply that the number with its bits got.
+        let form = self.hash ^ message_hash(&meaning);
+        form > Form::Name as u64 || Form::from_u8(form as u8).conflicts_with(header.form())
     }
 }
 
