@@ -5,6 +5,7 @@ with ringhold.connect("127.0.0.1:7420", data_dir="ringhold-data") as cluster:
     print(account["alice"].ask("Deposit", cents=500))
 """
 
+from . import _search_path as _search_path  # isort: skip
 from . import _scalars as _scalars  # for the native module
 from . import admin, aio, testing
 from ._actors import Actor, Actors, ClassActors

@@ -164,7 +164,9 @@ def classes_of(file: Path) -> list[type]:
         raise Error(f"cannot import {file}: name an existing file that ends in .py")
     module = importlib.util.module_from_spec(spec)
     sys.modules[name] = module
-    sys.path.insert(0, str(file.absolute().parent))
+    # As for a script, the file's directory comes first, unless the file would then hide a standard module.
+    directory = str(file.absolute().parent)
+    sys.path.insert(len(sys.path) if file.stem in sys.stdlib_module_names else 0, directory)
     try:
         spec.loader.exec_module(module)
     except (Exception, SystemExit) as error:

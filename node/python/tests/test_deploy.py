@@ -86,6 +86,22 @@ def revision(cluster):
     return command(cluster, "program")["current"]
 
 
+@pytest.mark.parametrize("name", ["calendar", "mailbox", "queue", "random"])
+def test_a_file_in_the_current_directory_may_be_named_like_a_standard_module(name, tmp_path):
+    source = f"import {name}, ringhold\nassert {name}.__file__ != __file__\n"
+    source += "class Tally(ringhold.Actor):\n    def get(self) -> int: return {}\n"
+    # This is the script that pip writes for the wheel.
+    (script := tmp_path / "bin/ringhold").parent.mkdir()
+    script.write_text("import sys\nfrom ringhold.__main__ import main\nsys.exit(main())\n")
+    with ringhold.start(timeout=120) as cluster:
+        options = ["--address", cluster.address, "--data-dir", cluster.data_dir]
+        for number, program in enumerate([["-m", "ringhold"], [script]]):
+            (tmp_path / f"{name}.py").write_text(source.format(number))
+            for arguments in (["translate", f"{name}.py"], ["check", f"{name}.rs"], ["deploy", f"{name}.py", *options]):
+                subprocess.run([sys.executable, "-B", *program, *arguments], cwd=tmp_path, check=True)
+            assert cluster.actors("tally")[1].ask("Get").value == number
+
+
 def test_three_nodes_keep_their_actors_and_timers(load, tmp_path):
     first, second, keys = load(FIRST), load(SECOND), [f"k{n}" for n in range(300)]
     counter, config = load(COUNTER.format(1)).Counter, {"actors": {"fast": ["counter"]}}
