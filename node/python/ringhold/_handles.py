@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import functools
 import inspect
@@ -15,8 +16,17 @@ from .errors import Error, SourceError
 _UNCHANGED = ("__annotate__", "__annotate_func__", "__dict__", "__weakref__")
 
 
-def guarded_members(cls: type, actor: ActorClass, read_state: Callable[[Any], Any]) -> dict[str, Any]:
-    """Returns replacements for the members that are neither messages nor attributes, and would run in the client."""
+def guarded_members(
+    cls: type,
+    actor: ActorClass,
+    read_state: Callable[[Any], Any],
+    around: Callable[[Any], contextlib.AbstractContextManager[object]] = contextlib.nullcontext,
+) -> dict[str, Any]:
+    """Returns replacements for the members that are neither messages nor attributes, and would run in the client.
+
+    Args:
+        around: Returns the context in which the function of a member runs.
+    """
     state_names = [name for name, _ in actor.state]
     view_class = type(cls.__name__, (cls,), {name: _Attribute(name) for name in state_names})
 
@@ -31,7 +41,8 @@ def guarded_members(cls: type, actor: ActorClass, read_state: Callable[[Any], An
 
         view: Any = object.__new__(view_class)
         vars(view).update(key=handle.key, __ringhold_states__=states)
-        result = function(view, *arguments, **fields)
+        with around(function):
+            result = function(view, *arguments, **fields)
         # `repr` tells a NaN from other numbers, and not from itself.
         if states.cache_info().currsize and repr(states()[0]) != repr(states()[1]):
             raise Error(f"`{name}` changes the actor, so a client cannot use it: call it from a public method")

@@ -17,6 +17,7 @@ import operator
 import random
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, make_dataclass, replace
 from functools import partial
 from types import SimpleNamespace
@@ -30,6 +31,7 @@ from ._conform import conformed, is_sequence
 from ._declare import LATER, Asker, Timer
 from ._faults import fault_of
 from ._handles import as_method, guarded_members
+from ._reach import reached, stored_classes
 from ._schema import hints
 from ._schema import types as t
 from ._schema.classes import own_members, parts
@@ -128,7 +130,7 @@ class Actors(Generic[A]):
         """The events of `self.emit` in their order, each as its actor's key and the record."""
         self._states: dict[Any, dict[str, Any]] = {}
         self._state_class = make_dataclass("State", list(dict(self._actor.state)), frozen=True)
-        members = guarded_members(cls, self._actor, self._state)
+        members = guarded_members(cls, self._actor, self._state, self._client_clocks)
         members |= {"ask": as_method(self._ask), "tell": as_method(self._tell), "state": as_method(self._state)}
         members |= dict.fromkeys(("id", "idempotent"), property(_needs_nodes))
         members["__repr__"] = lambda handle: f"<test actor {self._actor.name}[{handle.key!r}]>"
@@ -193,6 +195,10 @@ class Actors(Generic[A]):
         self._cluster.settle()
         self._handle(delivery)
         self._cluster.settle()
+
+    def _client_clocks(self, member: object) -> AbstractContextManager[None]:
+        functions = reached(member, stored_classes(self._cls, self._actor)) if inspect.isfunction(member) else []
+        return stopped_clocks(functions, self._cluster.now, is_client=True)
 
     def _state(self, handle: A) -> Any:
         return self._state_class(**{name: self._get(name, handle) for name in self._existing(handle)})

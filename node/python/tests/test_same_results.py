@@ -9,6 +9,7 @@ import decimal
 import math
 import os
 import random
+import time
 from collections import Counter, deque
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -254,6 +255,7 @@ def test_a_format_may_have_nested_constants(load):
 
 
 NAIVE = """
+import time
 @dataclasses.dataclass
 class Visit:
     at: datetime = dataclasses.field(default_factory=datetime.now)
@@ -262,7 +264,15 @@ class Door(ringhold.Actor):
     closes: datetime | None
     def enter(self) -> None:
         self.visits.append(Visit())
+        self._extend()
+    def _extend(self):
         self.closes = datetime.now() + timedelta(hours=1)
+    @property
+    def span(self):
+        return self.closes - self.visits[0].at
+    @property
+    def seconds_left(self):
+        return self.closes.timestamp() - time.time()
     def hours(self) -> int:
         return (self.closes - self.visits[0].at) // timedelta(hours=1)
     def is_open(self) -> bool:
@@ -270,17 +280,77 @@ class Door(ringhold.Actor):
 """
 
 
+@pytest.fixture(params=["UTC", "Asia/Tokyo", "America/New_York"])
+def local_zone(request):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", request.param)
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.usefixtures("local_zone")
 def test_times_without_a_zone_agree(load):
     door, test = load(NAIVE).Door, ringhold.testing.Cluster()
-    plain = type("Plain", (), {"visits": []})()
+    plain = type("Plain", (), {"visits": [], "_extend": door._extend})()
     door.enter(plain)
     with ringhold.start(actors=[door], timeout=120) as cluster:
         for actor in (cluster.actors(door)[1], test.actors(door)[1]):
             actor.enter()
             assert (actor.hours(), actor.is_open()) == (door.hours(plain), door.is_open(plain))
+            assert actor.span == timedelta(hours=1)
+            assert 3500 < actor.seconds_left <= 3601
     assert test.actors(door)[1].visits[0].at == test.now
     test.advance(timedelta(hours=1))
     assert not test.actors(door)[1].is_open()
+
+
+ZONED = """
+def age(at): return datetime.now(UTC) - at
+class Door(ringhold.Actor):
+    opened: datetime
+    def enter(self) -> None:
+        self.opened = datetime.now(UTC)
+    @property
+    def minutes(self):
+        return round(age(self.opened) / timedelta(minutes=1))
+    def _mixed(self):
+        return datetime.now() - self.opened
+"""
+
+
+@pytest.mark.usefixtures("local_zone")
+def test_a_property_reads_the_clock_of_its_cluster(load):
+    door, test = load(ZONED).Door, ringhold.testing.Cluster()
+    with ringhold.start(actors=[door], timeout=120) as cluster:
+        for actor in (cluster.actors(door)[1], test.actors(door)[1]):
+            actor.enter()
+            assert actor.minutes == 0
+            with pytest.raises(TypeError, match="offset-naive"):
+                actor._mixed()
+    test.advance(timedelta(hours=1))
+    assert test.actors(door)[1].minutes == 60
+
+
+def test_an_uncaught_decimal_error_has_the_class_of_cpython(load):
+    texts = "a // b", "a % b", "a.quantize(b)", "a.quantize(Decimal('0.01'))", "round(a, n)"
+    head = "(self, a: Decimal, b: Decimal, n: int) -> Decimal"
+    methods = "".join(f"    def e{n}{head}: return {text}\n" for n, text in enumerate(texts))
+    cls = load(f"from decimal import *\nclass It(ringhold.Actor):\n{methods}").It
+    rows = [("1e30", "0.01", 2), ("1e26", "0.01", 200_000), ("-7.5", "2", 0), ("9" * 26, "0.01", 2)]
+    rows += [("5", "1e99999", -99_999), ("0", "0", 40), ("5", "0", 28)]
+    with ringhold.start(actors=[cls], timeout=120) as cluster:
+        actors = cluster.actors(cls)[1], ringhold.testing.Cluster().actors(cls)[1]
+        for n, text in enumerate(texts):
+            for a, b, places in rows:
+                row = Decimal(a), Decimal(b), places
+                expected = outcome(getattr(cls, f"e{n}"), None, *row)
+                got, tested = (outcome(getattr(actor, f"e{n}"), *row) for actor in actors)
+                if isinstance(expected, Exception):
+                    assert got.cause.startswith(f"{type(expected).__name__}:"), f"{text} of {row}"
+                    assert got.cause == tested.cause, f"{text} of {row}"
+                else:
+                    assert repr(got) == repr(tested) == repr(expected), f"{text} of {row}"
 
 
 def columns_of(names, rows):
@@ -431,7 +501,7 @@ def compare_message(ours, theirs, name, arguments):
     if not isinstance(got, ringhold.Fault):
         assert comparable(got) == comparable(expected), about
         return "result"
-    if STATED_LIMIT in got.cause:
+    if got.cause.startswith("OverflowError") and STATED_LIMIT in got.cause:
         return "fault" if isinstance(expected, ringhold.Fault) else "limit"
     assert isinstance(expected, ringhold.Fault), about
     assert got.cause.partition(":")[0] == expected.cause.partition(":")[0], about

@@ -1,6 +1,7 @@
 """Python outside the subset is refused with its file, its line and a remedy. None of this needs a node."""
 
 import linecache
+import re
 import sys
 
 import pytest
@@ -399,6 +400,35 @@ def test_a_message_may_be_sent_wherever_no_result_is_lost(head, body, load):
 def test_a_time_without_a_zone_stays_in_its_actor(head, rest, load):
     before = "class Seen(NamedTuple): at: datetime\nclass Other(ringhold.Actor):\n    def see(self, at: datetime): pass"
     assert "timezone.utc" in refusal(load, method(f"now = datetime.now() #\n        {rest}", before, head))
+
+
+STAMPED = """
+clock = datetime.now
+def age(at): return clock() - at
+@dataclasses.dataclass
+class Visit:
+    at: datetime
+    {}
+class Probe(ringhold.Actor):
+    last: Visit
+    def go(self) -> None:
+        self.last = Visit(datetime.now()) #
+    {}
+"""
+
+
+@pytest.mark.parametrize(
+    ("of_record", "of_actor"),
+    [
+        ("", "@property\n    def late(self): return datetime.now() > self.last.at"),
+        ("", "@functools.cached_property\n    def late(self): return age(self.last.at)"),
+        ("", "def _late(self): return max(self._time(), self.last.at)\n    def _time(self): return datetime.now()"),
+        ("", "def _late(self): return any(it.at.date() < date.today() for it in [self.last])"),
+        ("@property\n    def late(self): return datetime.now() - self.at", ""),
+    ],
+)
+def test_a_client_never_compares_a_stored_time_with_local_time(of_record, of_actor, load):
+    assert re.search("late`.*timezone.utc", refusal(load, STAMPED.format(of_record, of_actor)))
 
 
 def test_a_decorator_is_not_ignored(load):

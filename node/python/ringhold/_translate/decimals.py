@@ -27,6 +27,7 @@ _ROUNDINGS = {
 _OPERATORS = {op: f"{{}} {op} {{}}" for op in "+-*/%"} | {"//": "{}.div_trunc({})"}
 # Like the unary plus, a negation removes the sign of zero.
 _SIGNS = {"-": "-{}", "abs": "{}.abs()", "+": "-(-{})"}
+_PLACES_MAX = 99_999
 _FIXED = t.Text(56)
 _TRAPS = {decimal.DivisionByZero, decimal.InvalidOperation, decimal.Overflow}
 
@@ -97,21 +98,26 @@ def binary(c: Scope, op: str, left: Value, right: Value) -> Value:
         is_defined = divides if op == "%" else f"{divides} || {truth(c, a).code}"
         c.require(is_defined, decimal.InvalidOperation, "division by zero")
         c.require(divides, decimal.DivisionByZero, "division by zero")
+    code = _OPERATORS[op].format(a.atom, b.atom)
     if op in ("//", "%"):
-        _require_below(c, a.atom, f"{b.atom}.abs() * Decimal::new(1, -{t.DECIMAL_DIGITS})")
-    result = _computed(c, _OPERATORS[op].format(a.atom, b.atom))
+        rest = c.temporary()
+        c.emit(f"let {rest} = {a.atom}.checked_rem({b.atom});")
+        c.require(f"{rest}.is_some()", decimal.InvalidOperation, "division impossible, too many digits")
+        code = f"{rest}.unwrap_or_default()" if op == "%" else code
+    result = _computed(c, code)
     return replace(result, type=t.DECIMAL_OR_ZERO) if may_be_integers else result
 
 
-def _require_below(c: Scope, own: str, bound: str) -> None:
-    """Lets `except` catch a result with too many digits. Without one, the operation faults."""
-    if c.catcher(decimal.InvalidOperation):
-        c.require(f"{own}.abs() < {bound}", decimal.InvalidOperation, "the result has too many digits")
-
-
-def _quantized(c: Scope, own: str, method: str, places: str) -> Value:
-    _require_below(c, own, f"Decimal::new(1, {places} - {t.DECIMAL_DIGITS})")
-    return _computed(c, f"{own}.{method}({places})")
+def _quantized(c: Scope, own: str, method: str, places: Value) -> Value:
+    # The bound must be a decimal itself. Beyond that range, the rounding faults if the result does not fit.
+    lowest, highest = t.DECIMAL_DIGITS - _PLACES_MAX, t.DECIMAL_DIGITS + _PLACES_MAX
+    if places.constant is not UNKNOWN and lowest <= places.constant <= highest:
+        fits = f"{own}.abs() < Decimal::new(1, {places.constant - t.DECIMAL_DIGITS})"
+    else:
+        bound = f"Decimal::new(1, {places.atom}.min({highest}) - {t.DECIMAL_DIGITS})"
+        fits = f"{places.atom} < {lowest} || {own}.abs() < {bound}"
+    c.require(fits, decimal.InvalidOperation, "the result has too many digits")
+    return _computed(c, f"{own}.{method}({places.code})")
 
 
 def _may_be_integer(value: Value) -> bool:
@@ -146,7 +152,7 @@ def real(c: Scope, value: Value) -> Value:
 
 
 def rounded(c: Scope, value: Value, digits: Value) -> Value:
-    return _quantized(c, operand(c, value).atom, "round", c.hold(digits).atom)
+    return _quantized(c, operand(c, value).atom, "round", c.hold(digits))
 
 
 def text(c: Scope, value: Value) -> Value:
@@ -175,9 +181,9 @@ def method(c: Scope, value: Value, name: str, given: dict[str, Value]) -> Value:
     if name == "to_integral_value":
         return _computed(c, f"{own}.{_ROUNDINGS[mode]}({own}.places().min(0))")
     if isinstance(unit := given["exp"].constant, decimal.Decimal) and unit.is_finite():
-        places = str(-int(unit.as_tuple().exponent))
+        places = constant(c, -int(unit.as_tuple().exponent))
     else:
-        places = f"{operand(c, given['exp']).atom}.places()"
+        places = c.let(f"{operand(c, given['exp']).atom}.places()", t.INT)
     return _quantized(c, own, _ROUNDINGS[mode], places)
 
 

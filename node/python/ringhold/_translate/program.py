@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from types import FunctionType
 from typing import NamedTuple, TypeGuard, TypeVar
 
+from .._clocks import comparing_member
 from .._conform import conformed
 from .._schema import capacities, defaults
 from .._schema import types as t
@@ -295,8 +296,8 @@ class Module:
             self._method = location_of(message.signature.function)
             with self.problems.noting():
                 self.called.add(self.function(message.signature.function, True, None).name)
-        for read in self.naive_reads:
-            if reason := self._need_for_zone():
+        if self.naive_reads and (reason := self._need_for_zone()):
+            for read in self.naive_reads:
                 self.problems.add(read.error(f"{reason}, so the time needs a zone: write `datetime.now(timezone.utc)`"))
 
     def _need_for_zone(self) -> str:
@@ -313,6 +314,9 @@ class Module:
         for name, of in self.actor.state:
             if t.TIME in of.walk() and name in self.actor.defaults:
                 return f"the default of `{name}` may contain a time with a zone"
+        stores_time = any(t.TIME in of.walk() for _, of in self.actor.state)
+        if stores_time and (member := comparing_member(self.cls, self.actor)):
+            return f"a client can compute `{member.__name__}`, and reads stored times with the zone UTC"
         return ""
 
     def spend(self, steps: float) -> None:
