@@ -72,7 +72,7 @@ pub mod tally {
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
-            Message::Add { amount } => state.sum += amount,
+            Message::Add { amount } => state.sum = state.sum.wrapping_add(amount),
             Message::Flood { count } => {
                 for _copy in 0..count {
                     ctx.send(id(0), Message::Add { amount: 1 });

@@ -8,6 +8,7 @@ from typing import Any, Literal, Self
 
 from . import _native
 from ._tables import Paths, joined, run
+from ._values import Bits
 from .errors import Error
 
 _log = logging.getLogger("ringhold")
@@ -47,7 +48,7 @@ class Change:
     @property
     def actors(self) -> list[int]:
         """The `_key` of its rows, or of the actors that are deleted or unmatched."""
-        return self._native.keys
+        return list(map(Bits, self._native.keys))
 
     @property
     def names(self) -> list[str | None]:

@@ -12,7 +12,19 @@ from typing import Any, ClassVar
 from . import _native
 
 
-class _Name(int):
+class Bits(int):
+    """The 64 bits of an untyped key. Unlike a plain `int`, they also reach an actor that has a name."""
+
+    __slots__ = ()
+
+
+class GuessedName(str):
+    """The name that an untyped key most likely is. Unlike a plain `str`, it also reaches an actor that has a number."""
+
+    __slots__ = ()
+
+
+class _Name(Bits):
     """A key that was given as text. A type that declares its key reads that text differently."""
 
     text: str | bytes
@@ -27,7 +39,7 @@ class ActorId:
 
     def __init__(self, type: str, key: int | str | bytes) -> None:
         object.__setattr__(self, "type", type)
-        number = _native.key_number(key)
+        number = Bits(_native.key_number(key))
         if isinstance(key, str | bytes):
             name = _Name(number)
             name.text, number = key, name

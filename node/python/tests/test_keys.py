@@ -170,3 +170,42 @@ def test_an_ambiguous_untyped_name_warns_once_for_each_type():
         'the key "name:01" of `account`',
         'the key "007" of `counter`',
     ]
+
+
+LINKED = """
+#[ringhold::actor]
+pub mod cell {
+    pub struct State { pub peer: ActorId, pub visits: u64 }
+    pub enum Message { Link { peer: ActorId }, Visit }
+    pub enum Reply { Visited { visits: u64 } }
+    pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+        match message {
+            Message::Link { peer } => {
+                state.peer = peer;
+                ctx.send(peer, Message::Visit);
+            }
+            Message::Visit => {
+                state.visits += 1;
+                ctx.emit(Reply::Visited { visits: state.visits });
+            }
+        }
+        ctx.reply(Reply::Visited { visits: state.visits });
+    }
+}
+"""
+
+
+def test_a_key_that_python_has_read_reaches_its_actor_and_excludes_no_other(tmp_path):
+    (tmp_path / "cell.rs").write_text(LINKED)
+    with ringhold.start(actors=tmp_path / "cell.rs", timeout=60) as cluster:
+        cells, events = cluster.actors("cell"), iter(cluster.events("cell", consumer="all", timeout=60))
+        # A handler creates each of them, so their forms are unknown. Tables guess wrong for the last two.
+        for key in ("alice", "A", 31_043):
+            cells[0].ask("Link", peer=cells[key])
+            cluster.settle()
+            bits = int.from_bytes(key.encode(), "little") if isinstance(key, str) else key
+            (row,) = rows_of(cluster, "cell", f"_key = {bits}")
+            emitter = next(event.key for batch in events for event in batch if event.value.visits == 1)
+            read = [cells[0].state().peer.key, row["_key"], emitter]
+            assert [cells[each].ask("Visit").visits for each in [*read, key, *read]] == list(range(2, 9))
+            assert cells.ask_many(read, "Visit")[-1].visits == 11

@@ -286,9 +286,9 @@ pub mod stopwatch {
             }
             Message::There => ctx.send(ctx.sender(), Message::Back),
             Message::Back => {
-                let took = now - state.sent;
+                let took = now.wrapping_sub(state.sent);
                 keep(state, took);
-                state.left -= 1;
+                state.left = state.left.saturating_sub(1);
                 if state.left > 0 {
                     serve(state, ctx);
                 }

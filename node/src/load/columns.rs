@@ -28,6 +28,8 @@ pub struct Target {
 pub struct Binding {
     pub columns: Vec<String>,
     pub key: usize,
+    /// The column `_name`, if the keys are those of a listing.
+    pub name: Option<usize>,
     pub fields: Vec<Bound>,
     pub handled: Option<usize>,
     pub faults: Option<usize>,
@@ -168,7 +170,8 @@ impl Target {
                 header.listed()
             ));
         }
-        Ok(Binding { columns: columns.to_vec(), key, fields: header.bound, handled, faults, missing, unused })
+        let name = columns.iter().position(|column| column == "_name").filter(|_| is_listed_key(&columns[key]));
+        Ok(Binding { columns: columns.to_vec(), key, name, fields: header.bound, handled, faults, missing, unused })
     }
 }
 

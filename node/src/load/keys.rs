@@ -1,6 +1,6 @@
 //! Reads the column of keys. A column of numbers holds numbers, however they are formatted.
 
-use ringhold_actor::id::{FullKey, Key, KeyType};
+use ringhold_actor::id::{Form, FullKey, Key, KeyType, UntypedKey};
 use ringhold_actor::json;
 use ringhold_actor::suggest::excerpt;
 
@@ -155,6 +155,19 @@ pub fn read(cell: &Cell<'_>, column: &str, key_type: KeyType, style: &Style) -> 
             if is_untyped { format!("{why}. --key-format hash takes any text, {OTHER_ACTORS}") } else { why }
         }),
     }
+}
+
+/// Returns the form of a listed key, unless its `_name` may be a guess. A wrong guess would exclude the actor's real key.
+pub fn listed_form(key: &FullKey, name: &Cell<'_>, style: &Style) -> Form {
+    if key.key_type() != KeyType::Untyped {
+        return Form::Unknown;
+    }
+    let listed = match name {
+        Cell::Json("null") => Ok(UntypedKey::number(key.key.0)),
+        _ => Key::parse(style.text(name).unwrap_or(name.as_str())),
+    };
+    let is_known = |listed: &UntypedKey| listed.key == key.key && listed.contradicts_guess();
+    listed.ok().filter(is_known).map_or(Form::Unknown, |listed| listed.form)
 }
 
 fn whole_number(text: &str, style: &Style) -> Result<u64, String> {

@@ -154,7 +154,9 @@ impl Loader {
             {
                 shown.remove(&key);
                 let earlier = self.input.describe(earlier);
-                problems.push(place.problem(format!("{earlier} is for the same actor: keep one of the rows")));
+                let why =
+                    format!("{earlier} is for the same actor, or its key has the same 64 bits: keep one of the rows");
+                problems.push(place.problem(why));
             }
             if shown.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
@@ -329,8 +331,10 @@ impl<'a> Reading<'a> {
         if let Some(column) = binding.handled.filter(|_| handled > Form::COUNT_MAX) {
             return Err(wrong(column, format!("{handled} is more messages than an actor can have handled")));
         }
-        // `_key` has the 64 bits of a name too.
-        let form = if columns[binding.key] == "_key" { Form::Unknown } else { key.form() };
+        let form = match binding.has_listed_keys() {
+            true => binding.name.map_or(Form::Unknown, |name| keys::listed_form(&key, &cells[name], style)),
+            false => key.form(),
+        };
         Ok(Encoded { place, key: key.key, form, handled, faults: u32::try_from(faults).unwrap_or(u32::MAX), bytes })
     }
 

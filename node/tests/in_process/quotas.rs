@@ -244,7 +244,9 @@ async fn an_actor_that_keeps_itself_busy_pauses_its_device_and_its_shard_still_m
         fill_easily(&client).await;
         client.tell(Key::of_shard(shard), meter::Message::Spin { until: EVENTS }).await.unwrap();
         until_status_has(&client, "runs no handlers").await;
-        let error = client.settle(PATIENCE / 100).await.unwrap_err().to_string();
+        // Events take less memory once they are committed, so the first pauses may end.
+        let settle = async || client.settle(PATIENCE / 100).await.map_err(|error| error.to_string());
+        let error = eventually("a settle that fails", settle, Result::is_err).await.unwrap_err();
         assert!(error.contains("the consumer `archive` of `meter` lags"), "{error}");
         assert!(backlog(&client).await < EVENTS, "{kind:?}");
         client.admin().migrate(ranges([shard].into_iter()), devices[1]).await.unwrap();

@@ -91,6 +91,12 @@ impl UntypedKey {
         Key::name(text).map(|key| UntypedKey { key, form: Form::Name })
     }
 
+    /// Returns whether the form is known, and the bits alone would suggest the other.
+    pub fn contradicts_guess(self) -> bool {
+        let seems_a_name = || self.key.shown_name(&mut NameBuffer::default()).is_some();
+        self.form != Form::Unknown && seems_a_name() != (self.form == Form::Name)
+    }
+
     /// Like [`Key::shown_name`], but guesses only if the form is unknown.
     #[inline]
     pub fn shown_name(self, buffer: &mut NameBuffer) -> Option<&str> {

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyDict, PyList, PyString};
+use ringhold_actor::id::KeyType;
 use ringhold_client::client::{
     self, ArrowArray, ArrowSchema, Code, Column, DataType, Primitive, Scales, Selection, TooManyDigits,
 };
 
 use super::stream;
 use crate::errors;
-use crate::values::scalars;
+use crate::values::{keys, scalars};
 
 #[pyclass(frozen, module = "ringhold._native")]
 #[derive(Clone)]
@@ -55,9 +56,14 @@ impl Rows {
     fn dicts<'py>(&self, py: Python<'py>) -> PyResult<Vec<Bound<'py, PyDict>>> {
         let columns = self.0.columns();
         let named: Vec<_> = columns.iter().map(|column| (PyString::new(py, column.name()), column)).collect();
+        let is_untyped = self.0.selection().key_type() == KeyType::Untyped;
+        let key_at = columns.iter().position(|column| is_untyped && column.name() == "_key");
         let dict_at = |row| {
             let dict = PyDict::new(py);
-            named.iter().try_for_each(|(name, column)| dict.set_item(name, value(py, column, row)?))?;
+            for (at, (name, column)) in named.iter().enumerate() {
+                let cell = if Some(at) == key_at { keys::bits(py, self.0.key(row)) } else { value(py, column, row) };
+                dict.set_item(name, cell?)?;
+            }
             Ok(dict)
         };
         (0..columns.len()).map(dict_at).collect()

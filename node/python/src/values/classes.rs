@@ -12,6 +12,16 @@ pub fn actor_id(py: Python<'_>) -> PyResult<&Bound<'_, PyType>> {
     CLASS.import(py, MODULE, "ActorId")
 }
 
+pub fn bits(py: Python<'_>) -> PyResult<&Bound<'_, PyType>> {
+    static CLASS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+    CLASS.import(py, MODULE, "Bits")
+}
+
+pub fn guessed_name(py: Python<'_>) -> PyResult<&Bound<'_, PyType>> {
+    static CLASS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+    CLASS.import(py, MODULE, "GuessedName")
+}
+
 /// Returns the class of a struct, whose `owner` is empty, or of a variant of the enum `owner`.
 pub fn record<'py>(py: Python<'py>, owner: &str, name: &str, fields: &[Field]) -> PyResult<Bound<'py, PyAny>> {
     static CLASSES: PyOnceLock<Py<PyDict>> = PyOnceLock::new();

@@ -7,12 +7,12 @@ use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyUserWarning;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyBool, PyBytes, PyString, PyType};
+use pyo3::types::{PyBool, PyBytes, PyInt, PyString, PyType};
 use ringhold_actor::id::{self, Form, FullKey, KeyType, NameBuffer, TypeId, UntypedKey};
 use ringhold_actor::schema::Schema;
 
 use super::write::Mismatch;
-use super::{checked_key, name_of};
+use super::{checked_key, classes, name_of};
 
 /// How tables mark an untyped name that other interfaces would read as another key.
 pub const NAME_PREFIX: &str = "name:";
@@ -34,12 +34,30 @@ impl Key {
     /// The `int` or `str` that names the actor.
     #[getter]
     pub fn value(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let name = match self.0.key_type() {
-            KeyType::Untyped => name_of(self.0.untyped()),
-            _ => self.0.text().map(String::from),
-        };
-        name.map_or_else(|| self.0.key.0.into_py_any(py), |name| name.into_py_any(py))
+        let is_untyped = self.0.key_type() == KeyType::Untyped;
+        let name = if is_untyped { name_of(self.0.untyped()) } else { self.0.text().map(String::from) };
+        match (name, is_untyped && self.0.form() == Form::Unknown) {
+            (Some(name), true) => classes::guessed_name(py)?.call1((name,)).map(Bound::unbind),
+            (Some(name), false) => name.into_py_any(py),
+            (None, true) => bits(py, self.0.key).map(Bound::unbind),
+            (None, false) => self.0.key.0.into_py_any(py),
+        }
     }
+}
+
+/// Returns an `int` that reaches the actor with these bits, whether it has a name or a number.
+pub fn bits(py: Python<'_>, key: id::Key) -> PyResult<Bound<'_, PyAny>> {
+    match Form::of_number(key) {
+        Form::Unknown => key.0.into_bound_py_any(py),
+        _ => classes::bits(py)?.call1((key.0,)),
+    }
+}
+
+/// Returns whether a key was made from bits alone, by [`bits`] or as a guess.
+fn has_no_form(value: &Bound<'_, PyAny>) -> PyResult<bool> {
+    let is_plain = value.is_exact_instance_of::<PyInt>() || value.is_exact_instance_of::<PyString>();
+    Ok(!is_plain
+        && (value.is_instance(classes::bits(value.py())?)? || value.is_instance(classes::guessed_name(value.py())?)?))
 }
 
 /// Reads a key of this actor type, and warns if it is an ambiguous name.
@@ -59,7 +77,8 @@ pub fn routed(of: KeyType, value: &Bound<'_, PyAny>) -> PyResult<id::Key> {
 
 pub(super) fn typed(of: KeyType, value: &Bound<'_, PyAny>) -> Result<FullKey, Mismatch> {
     if of == KeyType::Untyped {
-        return checked_key(value).map(FullKey::from);
+        let untyped = checked_key(value)?;
+        return Ok(if has_no_form(value)? { of.without_text(untyped.key) } else { untyped.into() });
     }
     let wrong = || Mismatch::of(format!("a key of the type `{of}`"), value);
     let read = match text(value)? {

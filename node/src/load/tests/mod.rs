@@ -413,3 +413,24 @@ fn a_last_line_that_may_be_unfinished_is_held_back() {
         assert_eq!(input.with_unfinished_line().text, text);
     }
 }
+
+#[test]
+fn a_listing_gives_a_key_its_form_unless_that_may_be_a_guess() {
+    use ringhold_actor::id::{Form, KeyType};
+
+    use super::input::Cell;
+
+    let style = super::value::Style::new(&FileArgs::default(), None, true);
+    for (bits, name, form) in [
+        (27_713, "null", Form::Number),
+        (27_713, "number:27713", Form::Number),
+        (27_713, "Al", Form::Unknown),
+        (65, "A", Form::Name),
+        (65, "null", Form::Unknown),
+        (66, "A", Form::Unknown),
+    ] {
+        let key = KeyType::Untyped.number(bits).unwrap();
+        let cell = if name == "null" { Cell::Json(name) } else { Cell::String(name.into()) };
+        assert_eq!(super::keys::listed_form(&key, &cell, &style), form, "{bits}, {name}");
+    }
+}

@@ -198,8 +198,7 @@ fn the_backup_and_the_actor_export_of_that_cluster_are_restored() {
     let add_two = ["actor", "ask", "ledger", "32", add[4]];
     assert_eq!(cluster.read(&add)["Total"]["total"], 0);
     let file = release("c8ef4652").join("ledger.rs");
-    cluster.run(&["deploy", file.to_str().unwrap(), "--yes"]).ends(0);
-    let refused = cluster.run(&add_two);
-    assert!(refused.code != 0 && refused.stderr.contains("fault_overflow"), "{}", refused.stderr);
+    cluster.run(&["deploy", file.to_str().unwrap()]).ends(0);
+    cluster.run(&add_two).ends(5).says("overflow");
     assert_eq!(cluster.column("ledger", "total")[15..], [(31, 0), (32, 2), (33, 3)]);
 }

@@ -153,8 +153,9 @@ pub fn batch_forms(http: &Http) {
     assert_eq!(http.post("/actors/counter/ask", add(0)).lines(), [count(5)], "nothing was sent");
 
     let keys = [json!(31_024), json!("hash:ada@example.com"), json!("number:65")];
-    let lines = keys.each_ref().map(|key| json!({"key": key, "message": {"Add": {"amount": u64::MAX.to_string()}}}));
-    let answers = keys.map(|key| json!({"key": key, "reply": {"Count": {"count": u64::MAX.to_string()}}}));
+    let large = (u64::MAX - 100).to_string();
+    let lines = keys.each_ref().map(|key| json!({"key": key, "message": {"Add": {"amount": large}}}));
+    let answers = keys.map(|key| json!({"key": key, "reply": {"Count": {"count": large}}}));
     assert_eq!(http.post("/actors/counter/ask?integers=string", json!(lines)).json(200), json!(answers));
     http.post("/actors/counter/ask?integers=text", json!(lines)).fails(400, "invalid", "write number or string");
 }

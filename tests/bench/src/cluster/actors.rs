@@ -110,7 +110,7 @@ pub mod pair {
             Message::Ping { from, padding } => ctx.send(id(from), Message::Pong { padding }),
             Message::Pong { padding } => {
                 let now = ctx.now() >> 12;
-                let mut took = now - state.began;
+                let mut took = now.saturating_sub(state.began);
                 if took >= MICROS as u64 {
                     took = MICROS as u64 - 1;
                 }

@@ -125,7 +125,7 @@ pub mod row {
             }
             Message::Mix { by } => {
                 for i in ctx.threads(0..CELLS) {
-                    state.next[i] = state.cells[(i + by % CELLS) % CELLS].rotate_left(5) + state.cells[i];
+                    state.next[i] = state.cells[(i + by % CELLS) % CELLS].rotate_left(5).wrapping_add(state.cells[i]);
                 }
                 for i in ctx.threads(0..CELLS) {
                     state.cells[i] = state.next[i];
@@ -146,7 +146,7 @@ pub mod row {
             sum += state.cells[i] as u64 * i as u64;
             least = least.min(state.cells[i]);
             most = most.max(state.cells[i]);
-            mask ^= state.cells[i] + i;
+            mask ^= state.cells[i].wrapping_add(i);
         }
         ctx.reply(Reply::Cells { sum, least, most, mask });
     }

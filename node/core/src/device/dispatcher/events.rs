@@ -2,7 +2,7 @@
 
 use ringhold_actor::event::{Event, LOST_LAYOUT, layout_of};
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::{Form, Key, NameBuffer, SHARDS, UntypedKey, unpadded};
+use ringhold_actor::id::{Key, SHARDS, UntypedKey, unpadded};
 use ringhold_actor::message::Header;
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::State;
@@ -82,7 +82,8 @@ impl Dispatcher {
             current = Some(known);
             let Event { value, key } = Event::read(&header, payload).expect("only events are held as such");
             let layout_hash = layout_of(payload).unwrap_or(known.1);
-            let spelled = spelling(UntypedKey { key: emitter.key, form: header.form() }).filter(|_| key.is_empty());
+            let untyped = UntypedKey { key: emitter.key, form: header.form() };
+            let spelled = (key.is_empty() && untyped.contradicts_guess()).then(|| untyped.to_string());
             let key_text = spelled.as_ref().map_or(unpadded(key), String::as_bytes);
             let event = Packed { key: emitter.key, at_us: Hlc(header.hlc).us(), value, key_text };
             events.stage(emitter, || self.registry.tenant_of(emitter.type_id), layout_hash, &event);
@@ -108,10 +109,4 @@ fn open_shards<'a>(link: &'a Link, moving: Option<&'a ShardMove>) -> impl Fn(usi
         let key = Key::of_shard(shard as u32);
         link.ring_pair_of(key).is_some() && !moving.is_some_and(|moving| moving.is_closed(key))
     }
-}
-
-/// Returns the text of an untyped key whose form a consumer would not guess from its bits.
-fn spelling(untyped: UntypedKey) -> Option<String> {
-    let seems_a_name = || untyped.key.shown_name(&mut NameBuffer::default()).is_some();
-    (untyped.form != Form::Unknown && seems_a_name() != (untyped.form == Form::Name)).then(|| untyped.to_string())
 }

@@ -129,6 +129,8 @@ pub(crate) struct EditPlan {
     base: u64,
     /// The actors that get a record in the amendment, in order.
     changed: Vec<Key>,
+    /// The known forms of the keys of the actors that an import finds. A row that has none keeps it.
+    forms: HashMap<Key, Form>,
     /// The checkpoint's non-actor records that are kept, by part.
     rest: Vec<(Part, Vec<u8>)>,
     cuts: Vec<(Part, Cut)>,
@@ -188,8 +190,8 @@ impl Edit {
         of: &ActorType,
         mut room: Room,
     ) -> Result<EditPlan, EditError> {
-        let (edited, changed, rest, cuts) = Default::default();
-        let mut plan = EditPlan { edited, base, changed, rest, cuts };
+        let (edited, changed, forms, rest, cuts) = Default::default();
+        let mut plan = EditPlan { edited, base, changed, forms, rest, cuts };
         // The checkpoint's actors that the edit applies to. An import marks its rows, which saves a lookup while the device is paused.
         let mut deleted = HashSet::new();
         let mut exists = match &self.action {
@@ -239,6 +241,11 @@ impl Edit {
                             let Some(&place) = actors.places.get(&id.key) else { return Ok(()) };
                             actors.check_same_key(id.key, place, handled, state).map_err(EditError::KeyCollision)?;
                             exists[place] = true;
+                            if let form @ (Form::Number | Form::Name) = Form::split(handled).1
+                                && actors.schema.key_type() == KeyType::Untyped
+                            {
+                                plan.forms.insert(id.key, form);
+                            }
                         }
                     }
                     if ends_found {
@@ -323,6 +330,7 @@ impl Edit {
                     place +=
                         heads[place..].iter().position(|head| head.0 == *key).expect("the plan keeps the rows' order");
                     let (_, handled, faults) = heads[place];
+                    let handled = plan.forms.get(key).map_or(handled, |form| form.join(handled));
                     checkpoint::push_actor(&mut records, id, handled, faults, *state_bytes)
                         .copy_from_slice(&states[place * state_bytes..][..*state_bytes]);
                 }
