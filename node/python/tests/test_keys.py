@@ -140,7 +140,7 @@ def test_a_refused_name_keeps_its_letter_until_the_number_is_deleted(tmp_path):
         assert run("actor", "delete", "account", "Al", "--yes").returncode != 0
         assert accounts[27_713].state().balance == 500
         assert run("actor", "delete", "account", "number:27713", "--yes").returncode == 0
-        assert run("deadletter", "retry", "--all").returncode == 0
+        assert run("deadletter", "retry", "--all", "--yes").returncode == 0
         cluster.settle(check=False)
         assert accounts["Al"].state().balance == 7
         assert run("actor", "import", tmp_path / "export", "--replace", "--yes").returncode != 0
