@@ -57,7 +57,7 @@ macro_rules! actor_of {
                     // No fault can follow the write.
                     Message::Put { left, one } => {
                         state.items[at].a = left as u64;
-                        (left, Message::Put { left: left - 1, one })
+                        (left, Message::Put { left: left.wrapping_sub(1), one })
                     }
                     // In the other handlers, a fault can follow it.
                     Message::Swap { left, one } => {
@@ -77,7 +77,7 @@ macro_rules! actor_of {
                         (left / one, Message::All { left: left - 1, one })
                     }
                 };
-                state.count += 1;
+                state.count = state.count.wrapping_add(1);
                 if left > 1 {
                     ctx.send(ctx.id(), next);
                 }

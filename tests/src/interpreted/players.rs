@@ -86,7 +86,7 @@ pub mod ping {
         match message {
             Message::Pass { left, host } => {
                 let key = if left == 0 { host } else { ctx.id().key() };
-                ctx.send(pong::id(key), pong::Message::Pass { left: left - 1, host });
+                ctx.send(pong::id(key), pong::Message::Pass { left: left.wrapping_sub(1), host });
             }
         }
     }
@@ -111,7 +111,7 @@ pub mod pong {
         match message {
             Message::Pass { left, host } => {
                 let key = if left == 0 { host } else { ctx.id().key() };
-                ctx.send(ping::id(key), ping::Message::Pass { left: left - 1, host });
+                ctx.send(ping::id(key), ping::Message::Pass { left: left.wrapping_sub(1), host });
             }
         }
     }

@@ -64,7 +64,9 @@ fn a_node_that_waits_for_others_lives_and_says_so_from_the_first_moment() {
     assert_eq!(get(health, "/live"), (200, json!({"live": true, "reasons": []})));
     let says_so = |what: &str, answer: &Value| {
         let why = answer["reasons"][0].as_str().unwrap();
-        assert!(answer[what] == false && why.starts_with(&format!("the node is starting: {waits}")), "{answer}");
+        // The second reason follows the first attempt to join, which takes three seconds.
+        let is_given = |reason: &str| why.starts_with(&format!("the node is starting: {reason}"));
+        assert!(answer[what] == false && (is_given(waits) || is_given("it waits to be admitted")), "{answer}");
     };
     for what in ["ready", "serving"] {
         let (status, answer) = get(health, &format!("/{what}"));

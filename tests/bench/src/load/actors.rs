@@ -89,7 +89,7 @@ pub mod tally {
         match message {
             Message::Add { value } => {
                 state.count += 1;
-                state.sum += value;
+                state.sum = state.sum.wrapping_add(value);
             }
             Message::Read => ctx.reply(Reply::Is { count: state.count, sum: state.sum }),
         }
@@ -113,7 +113,7 @@ pub mod guest {
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
-            Message::Arrive { value } => state.value += value,
+            Message::Arrive { value } => state.value = state.value.wrapping_add(value),
             Message::Leave { tally } => {
                 ctx.send(tally::id(tally), tally::Message::Add { value: state.value });
                 ctx.stop();
