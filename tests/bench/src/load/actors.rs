@@ -51,7 +51,7 @@ pub mod cell {
             }
             Message::Passed { value } => add(&mut state.passed, value),
             Message::Read => {
-                let recent = state.recent.iter().sum();
+                let recent = state.recent.iter().fold(0u64, |sum, value| sum.wrapping_add(*value));
                 ctx.reply(Reply::Is { told: state.told, passed: state.passed, recent });
             }
         }
