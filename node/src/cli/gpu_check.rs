@@ -23,10 +23,10 @@ use crate::values::time;
 /// The medians of "Predicted speed" in `docs/internals/ring-kernel.md`, in the units of the figures.
 const PREDICTED: [(&str, f64); 6] = [
     (latency::CLOCK, 1.98e9),
-    (latency::SAME_WORKER, 340.0),
+    (latency::SAME_WORKER, 370.0),
     (latency::OTHER_WORKER, 1150.0),
     (speed::ASK, 4.0),
-    (speed::HOT, 3.4e6),
+    (speed::HOT, 3.2e6),
     (speed::ALL, 1.2e9),
 ];
 
@@ -210,7 +210,7 @@ mod tests {
         let hop = Figure::new(latency::SAME_WORKER, "ns", (1..=1_500).map(f64::from).collect(), &[50.0, 99.0]);
         assert!(words(hop).starts_with("hop within a worker 750 ns 1.4"));
         let hot = Figure::new(speed::HOT, "messages/s", vec![12.34e6], &[50.0, 1.0]);
-        assert_eq!(words(hot), "messages to one actor 12.3 M/s 3.40 M/s", "one sample has no worst percent");
+        assert_eq!(words(hot), "messages to one actor 12.3 M/s 3.20 M/s", "one sample has no worst percent");
     }
 
     #[test]

@@ -43,7 +43,7 @@ fn a_card_with_a_watchdog_and_little_free_memory_is_measured() {
     assert_eq!(code, 0);
     let line = |start: &str| stdout.lines().find(|line| line.starts_with(start)).expect(start);
     assert!(line("driver").contains("with a watchdog") && line("kernel").contains("2 workers, a budget of 256.0 MiB"));
-    assert!(line("hop within a worker").ends_with(" 340 ns") && line("messages between").ends_with(" 1.20 G/s"));
+    assert!(line("hop within a worker").ends_with(" 370 ns") && line("messages between").ends_with(" 1.20 G/s"));
     assert!(line("launches").contains("9 of the ring kernel") && line("checkpoint pause").ends_with('s'));
     assert_eq!(stdout.lines().filter(|line| line.starts_with("ok ")).count(), 6);
     let position = |text| stdout.find(text).expect(text);
