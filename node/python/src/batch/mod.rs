@@ -65,7 +65,7 @@ enum Keys {
     One(FullKey),
     /// The 64 bits of each key.
     Each(Source),
-    /// Those bits, and their form.
+    /// The 64 bits of each key, followed by its form.
     Untyped(Source),
     /// A copy of the stored text of each key, so that a row's hash and text always agree.
     Texts(Source, KeyType),
