@@ -49,8 +49,8 @@ pub struct ActorType {
     pub event_bytes: Option<usize>,
     /// See [`Actor::RECEIVERS`].
     pub receivers: &'static [TypeId],
-    /// See [`Actor::CAN_FAULT`].
-    pub can_fault: bool,
+    /// See [`Actor::UNDOES_EFFECTS`].
+    pub undoes_effects: bool,
     /// See [`Actor::STACK_BYTES`].
     pub stack_bytes: usize,
     /// See [`Actor::CUDA_SPARE_BYTES`].
@@ -169,7 +169,7 @@ impl ActorType {
             reply_bytes: A::Reply::SIZE,
             event_bytes: A::EMITS.then_some(event::payload_bytes(A::Reply::SIZE, A::KEY.bytes())),
             receivers: A::RECEIVERS,
-            can_fault: A::CAN_FAULT,
+            undoes_effects: A::UNDOES_EFFECTS,
             stack_bytes: A::STACK_BYTES,
             cuda_spare_bytes: A::CUDA_SPARE_BYTES,
             cuda_types: A::CUDA_TYPES,

@@ -69,7 +69,7 @@ impl Actor for Echo {
     type Reply = Number;
     const NAME: &'static str = "test.echo";
     const MODULE: &'static str = "echo";
-    const CAN_FAULT: bool = false;
+    const UNDOES_EFFECTS: bool = false;
     const THREADS_PER_ACTOR: u32 = 1;
     const CUDA_TYPES: &'static str = "";
     const CUDA_FUNCTIONS: &'static str = "";

@@ -60,7 +60,7 @@ fn description(of: &ActorType) -> impl PartialEq + std::fmt::Debug {
     let formers: Vec<_> = of.formers.iter().map(|former| (former.version, former.layout_hash)).collect();
     let sizes = [of.state_bytes, of.message_bytes, of.reply_bytes, of.cuda_spare_bytes];
     let texts = (of.module, of.log_lines, &of.causes, of.cuda_types, of.cuda_functions);
-    (&of.schema, of.layout_hash, of.version, formers, sizes, of.event_bytes, of.can_fault, texts)
+    (&of.schema, of.layout_hash, of.version, formers, sizes, of.event_bytes, of.undoes_effects, texts)
 }
 
 struct Pair<'a> {
@@ -205,7 +205,7 @@ impl<'a> Side<'a> {
     }
 
     fn run(&mut self, payload: &[u8], circumstances: &Circumstances) -> Observed {
-        let mut outbox = outbox(circumstances, self.of.can_fault);
+        let mut outbox = outbox(circumstances, self.of.undoes_effects);
         let mut message = vec![0u64; (HEADER_BYTES + payload.len()).div_ceil(8)];
         let header = NonNull::from(&mut message[..]).cast::<Header>();
         // SAFETY: there is room for the message, and the memory holds a state of its type.
@@ -214,7 +214,7 @@ impl<'a> Side<'a> {
             header.add(1).cast::<u8>().as_ptr().copy_from(payload.as_ptr(), payload.len());
             (self.of.run)(self.memory.as_mut_ptr().cast(), header, circumstances.number, &mut outbox)
         };
-        if result != RunResult::DONE && self.of.can_fault {
+        if result != RunResult::DONE {
             outbox.undo();
         }
         assert!(outbox.served.is_empty(), "a worker would keep these askers for ever");
@@ -239,7 +239,7 @@ impl<'a> Side<'a> {
     }
 }
 
-fn outbox(circumstances: &Circumstances, can_fault: bool) -> Outbox {
+fn outbox(circumstances: &Circumstances, undoes_effects: bool) -> Outbox {
     static OWNERS: std::sync::LazyLock<[Owners; 2]> =
         std::sync::LazyLock::new(|| [Owners::from_fn(|shard| [0, 1, AWAY, PARKED][shard % 4]), Owners::all_here(1)]);
     let Circumstances { header, forwarded, mark, hops, is_alone, payload_bytes_max, .. } = *circumstances;
@@ -249,7 +249,7 @@ fn outbox(circumstances: &Circumstances, can_fault: bool) -> Outbox {
     let flags = [
         (header.is(Kind::Ask) || forwarded.is_some(), RunFlags::ASKED),
         (forwarded.is_some(), RunFlags::HANDED_ON),
-        (can_fault, RunFlags::UNDOABLE),
+        (undoes_effects, RunFlags::UNDOABLE),
     ];
     outbox
         .begin(flags.into_iter().filter(|(is_set, _)| *is_set).fold(RunFlags::default(), |all, (_, flag)| all | flag));

@@ -29,8 +29,8 @@ pub trait Actor: Send + Sync + 'static {
     const KEY: KeyType = KeyType::Untyped;
     /// The name of the module, by which other modules' device code refers to this one.
     const MODULE: &'static str;
-    /// Whether a handler can fault. If it cannot, nothing is recorded to undo its sends.
-    const CAN_FAULT: bool;
+    /// Whether a handler can fault after a send, a reply or an event. If it cannot, nothing is recorded to undo those.
+    const UNDOES_EFFECTS: bool;
     /// How many GPU threads run one handler.
     const THREADS_PER_ACTOR: u32;
     /// The additional stack that the handler may need for large values.

@@ -100,7 +100,7 @@ impl RunFlags {
     pub const ASKED: RunFlags = RunFlags(1);
     pub const REPLIED: RunFlags = RunFlags(2);
     pub const STOPPED: RunFlags = RunFlags(4);
-    /// The handler can fault, so its effects are recorded for undoing.
+    /// The handler can fault after an effect, so its effects are recorded for undoing.
     pub const UNDOABLE: RunFlags = RunFlags(8);
     /// Another actor has forwarded the ask, and [`Outbox::asker`] is waiting.
     pub const HANDED_ON: RunFlags = RunFlags(16);
@@ -259,6 +259,17 @@ impl Outbox {
     /// Undoes the handler's effects after a fault. Only the clock keeps its ticks.
     #[cold]
     pub fn undo(&mut self) {
+        if self.done.any(RunFlags::UNDOABLE) {
+            self.truncate_to_marks();
+        } else {
+            assert!(self.hlc == self.now, "the compiler has missed an effect before a fault");
+        }
+        self.led_to.clear();
+        self.served.clear();
+        self.done = RunFlags(self.done.0 & (RunFlags::ASKED.0 | RunFlags::HANDED_ON.0));
+    }
+
+    fn truncate_to_marks(&mut self) {
         self.here.truncate(self.here_mark);
         self.replies.truncate(self.reply_mark);
         self.away.truncate(self.away_mark);
@@ -270,9 +281,6 @@ impl Outbox {
                 worker => self.others[worker as usize].truncate(mark),
             }
         }
-        self.led_to.clear();
-        self.served.clear();
-        self.done = RunFlags(self.done.0 & (RunFlags::ASKED.0 | RunFlags::HANDED_ON.0));
     }
 
     /// Sets whether the next handler's sends are traced. Tracing disables the fast path, which does not check for it.

@@ -168,7 +168,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
     let message = &module.enums[module.message].ident;
     let reply = &module.enums[module.reply].ident;
     let handle = &module.functions[module.handle];
-    let can_fault = handle.can_fault;
+    let undoes_effects = plan.undoes_effects;
     let call = call_of_handle(module, handle, plan);
     let about = types::about(&module.docs);
     let source = cuda::emit(module);
@@ -226,7 +226,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
             const NAME: &'static str = #name;
             const KEY: ::ringhold::rt::KeyType = #key;
             const MODULE: &'static str = #module_name;
-            const CAN_FAULT: bool = #can_fault;
+            const UNDOES_EFFECTS: bool = #undoes_effects;
             const THREADS_PER_ACTOR: u32 = #threads_per_actor;
             const STACK_BYTES: usize = #stack_bytes;
             const CUDA_SPARE_BYTES: usize = #slot_spare_bytes;

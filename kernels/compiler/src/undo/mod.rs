@@ -60,6 +60,8 @@ struct Marks {
 pub struct Plan<'m> {
     module: &'m Module,
     pub kept: Vec<Kept<'m>>,
+    /// Whether a fault may follow a send, a reply or an event. Most handlers compute first, and then need no marks in the outbox.
+    pub undoes_effects: bool,
     hoists: Hoists,
     marks: Marks,
 }
@@ -71,11 +73,11 @@ impl<'m> Plan<'m> {
         let run = |kept: &[Path]| {
             let mut needs = Needs::new(module, &hoists, kept);
             needs.of_function(module.handle, &Origin::state(), false);
-            (needs.written, needs.marks)
+            (needs.written, needs.undoes_effects, needs.marks)
         };
         let kept = smallest(module, run(&[]).0);
-        let marks = run(&kept).1;
-        Plan { module, kept: kept.iter().map(|path| resolve(module, path)).collect(), hoists, marks }
+        let (_, undoes_effects, marks) = run(&kept);
+        Plan { module, kept: kept.iter().map(|path| resolve(module, path)).collect(), undoes_effects, hoists, marks }
     }
 
     /// Plans for a shared module, which does not know its callers: any reference may be into a state, and a fault may follow.
@@ -86,7 +88,7 @@ impl<'m> Plan<'m> {
             needs.of_function(function, &Origin::state().somewhere_inside(), true);
         }
         let marks = needs.marks;
-        Plan { module, kept: Vec::new(), hoists, marks }
+        Plan { module, kept: Vec::new(), undoes_effects: true, hoists, marks }
     }
 
     pub fn has_twin(&self, function: usize) -> bool {

@@ -1,4 +1,4 @@
-//! Finds the writes to the state that a fault may follow.
+//! Finds the writes to the state, and the other effects, that a fault may follow.
 //!
 //! The analysis walks the handler backwards, into each call, with one fact: whether a fault can still come. Each method takes that
 //! fact for the moment after its node, and returns it for the moment before.
@@ -21,6 +21,8 @@ pub struct Needs<'a> {
     called: BTreeMap<(usize, Vec<Origins>, bool), Summary>,
     /// The parts of the state that are written before a fault.
     pub written: BTreeSet<Path>,
+    /// Whether a fault may follow a send, a reply or another effect on the outbox.
+    pub undoes_effects: bool,
     pub marks: Marks,
 }
 
@@ -52,7 +54,8 @@ struct Exits {
 
 impl<'a> Needs<'a> {
     pub fn new(module: &'a Module, hoists: &'a Hoists, kept: &'a [Path]) -> Needs<'a> {
-        Needs { module, hoists, kept, called: BTreeMap::new(), written: BTreeSet::new(), marks: Marks::default() }
+        let (called, written, marks) = Default::default();
+        Needs { module, hoists, kept, called, written, undoes_effects: false, marks }
     }
 
     /// Analyses a function whose `&mut` parameters point to `origin`.
@@ -69,7 +72,9 @@ impl<'a> Needs<'a> {
     fn call(&mut self, id: usize, arguments: Vec<Origins>, after: bool) -> Summary {
         let function = &self.module.functions[id];
         if arguments.iter().all(Origins::is_empty) || !(after || function.can_fault) {
-            return Summary { may_fault: after || function.can_fault, ..Summary::default() };
+            let may_fault = after || function.can_fault;
+            self.undoes_effects |= may_fault && function.params.iter().any(|param| param.kind == ParamKind::Context);
+            return Summary { may_fault, ..Summary::default() };
         }
         let key = (id, arguments, after);
         if let Some(summary) = self.called.get(&key) {
@@ -140,6 +145,19 @@ impl<'a> Needs<'a> {
             }
             ExprKind::Assign(place, _) | ExprKind::AssignOp(_, place, _) | ExprKind::TakeAsker(place) if after => {
                 self.write(frame, place);
+                (&parts[..], true)
+            }
+            ExprKind::CtxSend { .. }
+            | ExprKind::CtxSendAfter { .. }
+            | ExprKind::CtxForward { .. }
+            | ExprKind::CtxAnswer { .. }
+            | ExprKind::CtxReply(_)
+            | ExprKind::CtxEmit(_)
+            | ExprKind::CtxAsker
+            | ExprKind::CtxTimer
+                if after =>
+            {
+                self.undoes_effects = true;
                 (&parts[..], true)
             }
             _ => (&parts[..], after || faults::checks_operands(expr)),

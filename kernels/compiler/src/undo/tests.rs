@@ -5,10 +5,10 @@ use quote::quote;
 
 use super::{Plan, Target};
 use crate::front::compile;
+use crate::ir::Module;
 use crate::overflow::Arithmetic;
 
-/// Returns the kept fields, and the size of the journal. Each entry takes eight bytes more than it saves.
-fn saved(target: Target, body: TokenStream) -> (String, u64) {
+fn probe(body: TokenStream) -> Module {
     let item = quote! {
         pub mod probe {
             pub struct Window { pub items: [u64; 1000], pub next: u32 }
@@ -21,14 +21,20 @@ fn saved(target: Target, body: TokenStream) -> (String, u64) {
                 }
                 fn first(&mut self) -> &mut u64 { &mut self.items[0] }
             }
+            fn pass(value: u64, ctx: &mut Context) { ctx.send(ctx.id(), Message::Put { at: 0, value }); }
             pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
                 let Message::Put { at, value } = message;
                 #body
             }
         }
     };
-    let module = compile(quote!(threads_per_actor = 32), item, Vec::new(), Arithmetic::Strict)
-        .unwrap_or_else(|(error, _)| panic!("{error}"));
+    compile(quote!(threads_per_actor = 32), item, Vec::new(), Arithmetic::Strict)
+        .unwrap_or_else(|(error, _)| panic!("{error}"))
+}
+
+/// Returns the kept fields, and the size of the journal. Each entry takes eight bytes more than it saves.
+fn saved(target: Target, body: TokenStream) -> (String, u64) {
+    let module = probe(body);
     let plan = Plan::of_actor(&module, target);
     let names = plan.kept.iter().map(|kept| kept.fields.iter().map(ToString::to_string).collect::<Vec<_>>().join("."));
     (names.collect::<Vec<_>>().join(" "), plan.journal_bytes())
@@ -107,4 +113,21 @@ fn what_the_threads_of_a_device_write_is_saved_before_their_loop() {
         state.values[i] /= value;
     });
     assert_eq!((saved(Target::Device, body.clone()).1, saved(Target::Native, body).1), (8008, 64));
+}
+
+#[test]
+fn effects_are_undone_only_if_a_fault_may_follow_them() {
+    let undoes = |body| Plan::of_actor(&probe(body), Target::Native).undoes_effects;
+    let send = quote!(ctx.send(ctx.id(), Message::Put { at: at + 1, value }););
+    assert!(!undoes(quote!(state.count += 1; #send)));
+    assert!(!undoes(quote!(state.count += 1; pass(value, ctx);)));
+    assert!(!undoes(quote!(if at == 0 { #send return; } state.count += 1;)));
+    assert!(undoes(quote!(#send state.count += 1;)));
+    assert!(undoes(quote!(#send #send)));
+    assert!(undoes(quote!(let _asker = ctx.asker(); state.count += 1;)));
+    assert!(undoes(quote!(pass(value, ctx); state.values[at] = 1;)));
+    assert!(undoes(quote!(for _ in 0..3 {
+        state.count += 1;
+        pass(value, ctx);
+    })));
 }

@@ -86,7 +86,7 @@ pub fn compile(
         actors.iter().find(is_imported).unwrap_or(&actors[sender]).layout.type_id
     };
     let mut types = Vec::new();
-    for (Actor { index, module, .. }, declared) in actors.iter().zip(declared) {
+    for (Actor { index, module, plan, .. }, declared) in actors.iter().zip(declared) {
         let routines = [Routine::Run(*index), Routine::Store(*index), Routine::Load(*index)];
         let entries = routines.map(|routine| unit.number(routine));
         let failed = |why| format!("cannot generate machine code for this actor: {why}. Make it smaller");
@@ -102,7 +102,7 @@ pub fn compile(
             module: plain_name(&module.ident),
             event_bytes: declared.event_bytes,
             receivers: module.receivers().into_iter().map(|foreign| receiver(*index, foreign)).collect(),
-            can_fault: module.functions[module.handle].can_fault,
+            undoes_effects: plan.undoes_effects,
             stack_bytes: stack_bytes as usize,
             cuda_spare_bytes: source.slot_spare_bytes as usize,
             cuda_types: source.types,

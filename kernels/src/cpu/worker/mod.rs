@@ -148,7 +148,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         type_id: t.type_id,
         run: t.run,
         plain: t.message_bytes as u32,
-        flags: if t.can_fault { RunFlags::UNDOABLE } else { RunFlags::default() },
+        flags: if t.undoes_effects { RunFlags::UNDOABLE } else { RunFlags::default() },
         actors: 0,
         handled: 0,
         faults: 0,

@@ -27,7 +27,7 @@ impl Worker {
         self.hot[held.type_index as usize].faults += 1;
         self.counts.faults += 1;
         self.count_fault_for_tenant(held.type_id, held.type_index as usize);
-        // The handler has not run. If it cannot fault, the outbox has no marks to undo to.
+        // The handler has not run.
         if fault.kind == FaultKind::KeyCollision {
             return self.not_handled(at, Reason::KeyCollision, None);
         }
