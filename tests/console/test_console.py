@@ -190,6 +190,14 @@ def test_a_table_is_paged_and_downloaded(console, page):
         assert sorted(row["_name"] for row in csv.DictReader(file)) == ["JFK", "LGA"]
 
 
+def test_a_message_to_a_guessed_name_does_not_exclude_the_number(console, page, cli):
+    cli("actor", "ask", "account", "whichever:31043", '{"Deposit": {"cents": 70}}')
+    console.open("actors/account/Cy")
+    expect(region(page, "State").get_by_role("row", name="balance")).to_contain_text("70")
+    expect(ask(page, "Deposit", cents=7)).to_contain_text("77")
+    assert "77" in str(cli("actor", "ask", "account", "number:31043", "Read"))
+
+
 def test_an_operator_deletes_an_actor_of_another_tenant_and_finds_that_in_the_log(console, page, cli, tmp_path):
     cli("cluster", "tenant", "lab", "--yes")
     cli("cluster", "certificate", "--role=use", "--tenant=lab", "--name=robot", f"--out={tmp_path / 'robot'}")

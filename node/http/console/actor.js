@@ -197,7 +197,9 @@ export function show(root, [type, ...segments], signal) {
   const needs = session.tenant ? `of the tenant \`${session.tenant}\`` : "with the role `use`";
   const form =
     may("use") && !session.tenant
-      ? once(signal, typePath, (of) => [messageForm(of.message, locate(type, key, of.key), state.refresh)])
+      ? once(signal, typePath, (of) => [
+          messageForm(of.message, () => locate(type, key, of.key, Boolean(last)), state.refresh),
+        ])
       : el("p", { class: "empty" }, prose(`Sending messages needs a token or a certificate ${needs}.`));
   const deletion = may("use") && el("div", { class: "row end" }, deleteButton(`${type} ${key}`, find, state.refresh));
   const send = section("Ask or tell", "An ask waits for the actor's reply. A tell does not.", form);

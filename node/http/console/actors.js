@@ -4,7 +4,7 @@ import { valueOf } from "./actor.js";
 import { downloadCsv, get, lines } from "./api.js";
 import { el, failure, fill, prose, section, table } from "./dom.js";
 import { bytes, count, plural, time } from "./format.js";
-import { actorLink, address, keyHint, learnKeyTypes } from "./keys.js";
+import { actorLink, address, hasUntypedKeys, keyHint, learnKeyTypes } from "./keys.js";
 import { live, once, tablePauseMs } from "./live.js";
 import { ofTenant, session } from "./main.js";
 
@@ -188,7 +188,10 @@ function typePage(schema, signal) {
   async function download() {
     fill(saved, el("p", { class: "muted" }, "Reading the table…"));
     try {
-      await downloadCsv(`${tablePath}?${selection({ format: "csv" })}`, `${schema.name}.csv`, signal);
+      await learnKeyTypes(schema.name, signal);
+      const request = selection({ format: "csv" });
+      if (hasUntypedKeys(schema.name)) request.set("columns", "_key,_name,_handled,_faults,*,_form");
+      await downloadCsv(`${tablePath}?${request}`, `${schema.name}.csv`, signal);
       fill(saved);
     } catch (error) {
       fill(saved, failure(error));

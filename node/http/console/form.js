@@ -188,11 +188,10 @@ function randomHex(bytes) {
 /**
  * Makes the form that asks or tells one actor.
  * @param {Type} messages
- * @param {import("./keys.js").Location} actor
+ * @param {() => import("./keys.js").Location} locate
  * @param {() => void} sent Is called after each message that may have reached the actor.
  */
-export function messageForm(messages, { path, parameters }, sent) {
-  const query = parameters.key ? `?${new URLSearchParams(parameters)}` : "";
+export function messageForm(messages, locate, sent) {
   const message = editor(messages, "");
   const outcome = el("div", { class: "stack", role: "status", "aria-label": "Reply" });
   const ask = el("button", { class: "primary", value: "ask" }, "Ask");
@@ -217,6 +216,8 @@ export function messageForm(messages, { path, parameters }, sent) {
       const startMs = performance.now();
       // Leaving the page does not abort it: that would only leave open whether it was sent.
       const headers = { traceparent: `00-${trace}-${randomHex(8)}-01` };
+      const { path, parameters } = locate();
+      const query = parameters.key ? `?${new URLSearchParams(parameters)}` : "";
       const reply = await post(`${path}/${verb}${query}`, body, undefined, headers);
       const took = duration(Math.round(performance.now() - startMs) * 1000);
       const said = verb === "ask" ? `The reply came after ${took}. ` : "The actor's node has accepted the message. ";

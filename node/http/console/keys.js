@@ -25,6 +25,11 @@ export async function learnKeyTypes(type, signal) {
 }
 
 /** @param {string} type */
+export function hasUntypedKeys(type) {
+  return keyTypes.get(type) === "untyped";
+}
+
+/** @param {string} type */
 function hasTextKeys(type) {
   return /^(Text<|Uuid$)/.test(keyTypes.get(type) ?? "");
 }
@@ -34,9 +39,11 @@ function hasTextKeys(type) {
  * @param {string} type
  * @param {string} key The key in the page's address.
  * @param {string} declared The type of the key.
+ * @param {boolean} exists If so, the key may be a guess, and must not decide between a name and a number.
  */
-export function locate(type, key, declared = keyTypes.get(type) ?? "untyped") {
-  const sent = declared === "untyped" ? explicit(key) : key;
+export function locate(type, key, declared = keyTypes.get(type) ?? "untyped", exists = false) {
+  const prefix = exists && !key.startsWith("whichever:") ? "whichever:" : "";
+  const sent = declared === "untyped" ? prefix + explicit(key) : key;
   const literal = declared === "u64" && /^\d+$/.test(key) ? key : `'${sent.replaceAll("'", "''")}'`;
   /** @type {Record<string, string>} A browser would remove these keys from a path. */
   const parameters = sent === "." || sent === ".." ? { key: sent } : {};

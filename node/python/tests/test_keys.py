@@ -147,6 +147,28 @@ def test_a_refused_name_keeps_its_letter_until_the_number_is_deleted(tmp_path):
         assert accounts["Al"].state().balance == 7
 
 
+@pytest.mark.parametrize("extension", ["csv", "jsonl"])
+def test_a_listing_keeps_names_numbers_and_undecided_keys(tmp_path, extension):
+    with ringhold.start(data_dir=tmp_path / "data", timeout=60) as cluster:
+
+        def run(*arguments):
+            to = ["--address", cluster.address, "--data-dir", cluster.data_dir, "--deadline", "60s"]
+            return subprocess.run([cluster.binary, "actor", *arguments, *to], stdout=subprocess.PIPE, check=True).stdout
+
+        accounts = cluster.actors("account")
+        for key in ("Al", "A", 66, 28_482, 7):
+            accounts[key].ask("Deposit", cents=500)
+        run("ask", "account", "whichever:Cy", '{"Deposit": {"cents": 500}}')
+        listed = run("list", "account", "--format", extension, "--sort", "_key")
+        (tmp_path / f"all.{extension}").write_bytes(listed)
+        run("delete", "account", "--all", "--yes")
+        run("import", "account", tmp_path / f"all.{extension}")
+        assert run("list", "account", "--format", extension, "--sort", "_key") == listed
+        for other in (27_713, 65, "B", "Bo"):
+            assert refusal_of(accounts[other].ask, "Read") == "key_collision"
+        assert accounts[31_043].ask("Read").cents == 500
+
+
 WARNS = """
 import warnings
 import numpy, ringhold

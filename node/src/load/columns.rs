@@ -9,7 +9,7 @@ use super::options::{FileArgs, KeyFormat};
 use super::table::is_numeric;
 
 /// The columns that tables have beside the fields.
-const OWN_COLUMNS: [&str; 5] = ["_key", "_name", "_handled", "_faults", "_shard"];
+const OWN_COLUMNS: [&str; 6] = ["_key", "_name", "_form", "_handled", "_faults", "_shard"];
 /// How many columns an error lists.
 pub const LISTED_MAX: usize = 20;
 
@@ -28,8 +28,9 @@ pub struct Target {
 pub struct Binding {
     pub columns: Vec<String>,
     pub key: usize,
-    /// The column `_name`, if the keys are those of a listing.
+    /// The columns `_name` and `_form`, if the keys are those of a listing.
     pub name: Option<usize>,
+    pub form: Option<usize>,
     pub fields: Vec<Bound>,
     pub handled: Option<usize>,
     pub faults: Option<usize>,
@@ -170,8 +171,10 @@ impl Target {
                 header.listed()
             ));
         }
-        let name = columns.iter().position(|column| column == "_name").filter(|_| is_listed_key(&columns[key]));
-        Ok(Binding { columns: columns.to_vec(), key, name, fields: header.bound, handled, faults, missing, unused })
+        let listed =
+            |name: &str| columns.iter().position(|column| column == name).filter(|_| is_listed_key(&columns[key]));
+        let (name, form, fields) = (listed("_name"), listed("_form"), header.bound);
+        Ok(Binding { columns: columns.to_vec(), key, name, form, fields, handled, faults, missing, unused })
     }
 }
 

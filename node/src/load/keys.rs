@@ -11,7 +11,7 @@ use super::survey::Tally;
 use super::value::{Style, null_word};
 
 /// An untyped key with one of these prefixes has only one reading.
-const PREFIXES: [&str; 4] = ["number:", "name:", "hash:", "group:"];
+const PREFIXES: [&str; 5] = ["number:", "name:", "hash:", "group:", "whichever:"];
 /// The warning for options that read a whole column in another way.
 const OTHER_ACTORS: &str = "but also sends the other rows to other actors";
 /// From here on, a float cannot store every integer.
@@ -157,17 +157,38 @@ pub fn read(cell: &Cell<'_>, column: &str, key_type: KeyType, style: &Style) -> 
     }
 }
 
-/// Returns the form of a listed key, unless its `_name` may be a guess. A wrong guess would exclude the actor's real key.
-pub fn listed_form(key: &FullKey, name: &Cell<'_>, style: &Style) -> Form {
+/// Returns the form of a listed key, from the cells `_name` and `_form`. Without the latter, the name may be a guess, which would
+/// exclude the actor's real key if it is wrong.
+pub fn listed_form(
+    key: &FullKey,
+    name: Option<&Cell<'_>>,
+    form: Option<&Cell<'_>>,
+    style: &Style,
+) -> Result<Form, String> {
     if key.key_type() != KeyType::Untyped {
-        return Form::Unknown;
+        return Ok(Form::Unknown);
     }
-    let listed = match name {
-        Cell::Json("null") => Ok(UntypedKey::number(key.key.0)),
-        _ => Key::parse(style.text(name).unwrap_or(name.as_str())),
+    let number = UntypedKey::number(key.key.0);
+    let named = name.and_then(|name| match name {
+        Cell::Json("null") => Some(number),
+        _ => Key::parse(style.text(name).unwrap_or(name.as_str())).ok().filter(|named| named.key == key.key),
+    });
+    let stated = match form
+        .filter(|form| !matches!(form, Cell::Json("null")) && !style.is_null(form, false))
+        .map(|form| form.as_str().trim())
+    {
+        None | Some("") => {
+            return Ok(named.filter(|named| named.contradicts_guess()).map_or(Form::Unknown, |named| named.form));
+        }
+        Some("number") => number.form,
+        Some("name") if number.form == Form::Number => Form::Name,
+        Some("name") => return Err(format!("the key {number} is not a name")),
+        Some(other) => return Err(format!("expected `name`, `number` or nothing, found `{}`", excerpt(other))),
     };
-    let is_known = |listed: &UntypedKey| listed.key == key.key && listed.contradicts_guess();
-    listed.ok().filter(is_known).map_or(Form::Unknown, |listed| listed.form)
+    match named.filter(|named| named.form.conflicts_with(stated)) {
+        Some(named) => Err(format!("it contradicts the key `{named}` in `_name`")),
+        None => Ok(stated),
+    }
 }
 
 fn whole_number(text: &str, style: &Style) -> Result<u64, String> {

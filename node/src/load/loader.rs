@@ -332,7 +332,11 @@ impl<'a> Reading<'a> {
             return Err(wrong(column, format!("{handled} is more messages than an actor can have handled")));
         }
         let form = match binding.has_listed_keys() {
-            true => binding.name.map_or(Form::Unknown, |name| keys::listed_form(&key, &cells[name], style)),
+            true => {
+                let [name, form] = [binding.name, binding.form].map(|column| column.map(|column| &cells[column]));
+                keys::listed_form(&key, name, form, style)
+                    .map_err(|why| wrong(binding.form.unwrap_or(binding.key), why))?
+            }
             false => key.form(),
         };
         Ok(Encoded { place, key: key.key, form, handled, faults: u32::try_from(faults).unwrap_or(u32::MAX), bytes })

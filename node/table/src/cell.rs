@@ -41,6 +41,7 @@ impl<'a> Cell<'a> {
             Kind::Key if names.is_string(Scalar::U64) => Cell::Text(key_at(packed, at).number().into()),
             Kind::Key => Cell::unsigned(key_at(packed, at).0),
             Kind::Name => untyped_key_at(packed, at).shown_name(name).map_or(NULL, |name| Cell::Text(name.into())),
+            Kind::Form => untyped_key_at(packed, at).kind().map_or(NULL, |kind| Cell::Text(kind.into())),
             Kind::Shard => Cell::unsigned(shard_of(key_at(packed, at)) as u64),
             Kind::ActorName => unreachable!("no path ends in it"),
             Kind::ActorKey => part_of_id("key"),

@@ -27,6 +27,7 @@ enum Format {
     /// See [`with_form`].
     KeyWithForm,
     Name,
+    Form,
     StoredName(KeyType),
     Handled,
     Faults,
@@ -59,6 +60,7 @@ impl Reader {
                 return Err(format!("`_name` cannot be {used}, because the keys are `u64`s: use `_key`"));
             }
             (_, Kind::Name) => Format::Name,
+            (_, Kind::Form) => Format::Form,
             (_, Kind::ActorName) => unreachable!("no path ends in it"),
             (_, Kind::Shard) => Format::Shard,
             (_, Kind::ActorKey) => Format::Scalar(Scalar::U64),
@@ -83,6 +85,7 @@ impl Reader {
         let (state, at) = (row.state, self.place.locate(row.state)?);
         Some(Comparable::Integer(match self.format {
             Format::Name => return row.untyped_key().shown_name(name).map(|name| Comparable::Text(name.as_bytes())),
+            Format::Form => return row.untyped_key().kind().map(|kind| Comparable::Text(kind.as_bytes())),
             Format::StoredName(key) => return name_at(state, at, key).map(Comparable::Text),
             Format::Text { capacity } => return Some(Comparable::Text(text_at(state, at, capacity))),
             Format::Scalar(scalar) => match scalar.read(&state[at..])? {
@@ -112,6 +115,7 @@ impl Reader {
             Format::Faults | Format::Shard | Format::Tag { .. } | Format::Length { .. } | Format::ActorType => 4,
             Format::Decimal | Format::KeyWithForm => size_of::<i128>(),
             Format::Name => SHOWN_NAME_BYTES_MAX,
+            Format::Form => "number".len(),
             Format::StoredName(key) => key.bytes(),
             Format::Text { capacity } => capacity,
         }

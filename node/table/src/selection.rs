@@ -5,7 +5,7 @@
 //! | part | present |
 //! |---|---|
 //! | the key, `u64` | always |
-//! | its [`Form`], `u8` | if keys are untyped, and `_name` is a column |
+//! | its [`Form`], `u8` | if keys are untyped, and `_name` or `_form` is a column |
 //! | handled, `u64`; faults, `u32` | each if it is a column |
 //! | the bytes of the state that columns with a fixed offset cover, each byte once | |
 //! | a byte that is 1 or 0, then the value or zeros | for each column that a state may lack: in a variant, an `Option`, a `Ring`, a `Map` |
@@ -62,7 +62,7 @@ impl Selection {
     /// If the text is blank, names an unknown field, or names a column twice.
     pub fn parse(columns: Option<&str>, state: &Type) -> Result<Selection, Error> {
         let Some(text) = columns else {
-            let own = Path::own_columns(state).filter(|own| !matches!(own.kind, Kind::Shard));
+            let own = Path::own_columns(state).filter(|own| !matches!(own.kind, Kind::Shard | Kind::Form));
             let everything = 0..state.size();
             let whole = Selection::lay_out(own.chain(Path::fields(state)).collect(), vec![everything], state);
             return Ok(Selection { is_whole: true, ..whole });
@@ -70,6 +70,11 @@ impl Selection {
         let paths = parse_paths(text, state)?;
         let ranges = merged_ranges(&paths);
         Ok(Selection::lay_out(paths, ranges, state))
+    }
+
+    /// Returns the columns from which an import restores actors exactly, or `None` if those are whole rows.
+    pub fn for_import(state: &Type) -> Option<&'static str> {
+        (state.key_type() == KeyType::Untyped).then_some("_key, _name, _handled, _faults, *, _form")
     }
 
     /// Returns the names of the columns. Joined by commas, they are a list that selects the same columns.
@@ -142,7 +147,7 @@ impl Selection {
     fn lay_out(paths: Vec<Path>, ranges: Vec<Range<usize>>, state: &Type) -> Selection {
         let has = |source| paths.iter().any(|path| path.source == source);
         let (has_handled, has_faults) = (has(Source::Handled), has(Source::Faults));
-        let has_form = paths.iter().any(|path| matches!(path.kind, Kind::Name));
+        let has_form = paths.iter().any(|path| matches!(path.kind, Kind::Name | Kind::Form));
         let handled_at = KEY_BYTES + usize::from(has_form);
         let faults_at = handled_at + usize::from(has_handled) * HANDLED_BYTES;
         let state_at = faults_at + usize::from(has_faults) * FAULTS_BYTES;

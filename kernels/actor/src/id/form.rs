@@ -91,6 +91,15 @@ impl UntypedKey {
         Key::name(text).map(|key| UntypedKey { key, form: Form::Name })
     }
 
+    /// Returns `name` or `number`, or `None` if the key may be either.
+    pub fn kind(self) -> Option<&'static str> {
+        match self.form {
+            Form::Name => Some("name"),
+            Form::Unknown if Form::of_number(self.key) == Form::Number => None,
+            Form::Number | Form::Unknown => Some("number"),
+        }
+    }
+
     /// Returns whether the form is known, and the bits alone would suggest the other.
     pub fn contradicts_guess(self) -> bool {
         let seems_a_name = || self.key.shown_name(&mut NameBuffer::default()).is_some();

@@ -31,6 +31,8 @@ pub(crate) const NUMBER: &str = "number:";
 const NAME: &str = "name:";
 const HASH: &str = "hash:";
 const GROUP: &str = "group:";
+/// Longer than any name, so that it hides none.
+const WHICHEVER: &str = "whichever:";
 const NAME_BYTES_MAX: usize = 8;
 /// The rule that an invalid name has broken, for errors.
 pub const NAME_RULE: &str = "a name has 1 to 8 bytes, and no control character";
@@ -72,11 +74,19 @@ impl Key {
 
     /// Reads a key as a person writes it: a decimal number, plain text of at most eight bytes (a name), `hash:TEXT` (hashed),
     /// `group:G/M` ([`Key::near`]); or `number:N` and `name:TEXT`, which are never taken for anything else.
+    /// `whichever:KEY` has only the bits of a key, and no [`Form`].
     ///
     /// # Errors
     /// If the text is not a key. That includes text that could be either a number or a name, or another number (`007`): the error
     /// says how to write each. No two texts without a prefix are the same key.
     pub fn parse(text: &str) -> Result<UntypedKey, String> {
+        let Some(text) = text.strip_prefix(WHICHEVER) else { return Key::parse_with_form(text) };
+        let is_number = is_digits(text) && !text.starts_with('0');
+        let key = if is_number { parse_number(text)? } else { Key::parse_with_form(text)?.key };
+        Ok(UntypedKey { key, form: Form::Unknown })
+    }
+
+    fn parse_with_form(text: &str) -> Result<UntypedKey, String> {
         if let Some(name) = text.strip_prefix(NAME) {
             return UntypedKey::name(name)
                 .ok_or_else(|| format!("`{}` is not a valid name: {NAME_RULE}", excerpt(name)));
@@ -415,6 +425,16 @@ mod tests {
         assert!(number.key == name.key && number.form.conflicts_with(name.form));
         assert_ne!(Key::parse("name:007"), Key::parse("7"));
         for none in ["", "number:", "number:x", "name:", "a\0b", "99999999999999999999"] {
+            assert!(Key::parse(none).is_err(), "{none}");
+        }
+    }
+
+    #[test]
+    fn a_key_can_be_written_without_a_form() {
+        for text in ["whichever:27713", "whichever:Al", "whichever:name:Al", "whichever:number:27713"] {
+            assert_eq!(Key::parse(text), Ok(UntypedKey { key: Key(27_713), form: Form::Unknown }), "{text}");
+        }
+        for none in ["whichever:", "whichever:007", "whichever:whichever:7", "whichever:ninebytes"] {
             assert!(Key::parse(none).is_err(), "{none}");
         }
     }

@@ -73,7 +73,7 @@ pub struct ListArgs {
     #[arg(long, value_name = "COUNT", value_parser = limit)]
     pub limit: Option<u64>,
 
-    /// The columns to show, separated by commas: fields of the state, _key, _name, _handled, _faults, _shard
+    /// The columns to show, separated by commas: fields of the state, _key, _name, _form, _handled, _faults, _shard
     #[arg(long, value_name = "COLUMNS")]
     pub columns: Option<String>,
 

@@ -56,7 +56,9 @@ pub fn list(globals: &Globals, args: &ListArgs, output: Output) -> Result<u8, Fa
         let (schema, filter) = (scope.schema(&args.which.type_name)?, args.which.only.filter.as_deref());
         parse_filter(filter, schema)?;
         sort.map(|sort| parse_order(sort, schema)).transpose()?;
-        let selection = parse_columns(args.columns.as_deref(), schema)?;
+        let is_file = matches!(format, Some(Format::Csv | Format::Jsonl));
+        let columns = args.columns.as_deref().or(Selection::for_import(&schema.state).filter(|_| is_file));
+        let selection = parse_columns(columns, schema)?;
         let mut listing = Listing::new(format, &selection, args, scope.names());
         let read = async |snapshot: &Snapshot| {
             let mut table = scope.table(snapshot, schema, filter);
@@ -66,7 +68,7 @@ pub fn list(globals: &Globals, args: &ListArgs, output: Output) -> Result<u8, Fa
             if let Some(limit) = limit {
                 table = table.limit(limit);
             }
-            if let Some(columns) = args.columns.as_deref() {
+            if let Some(columns) = columns {
                 table = table.columns(columns);
             }
             listing.begin(&selection, &scope, schema, snapshot);

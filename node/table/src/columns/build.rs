@@ -46,7 +46,7 @@ impl Column {
             Kind::Value(ty) => Column::of_type(name, ty, capacity),
             Kind::Key | Kind::ActorKey => Column::of_type(name, &Type::U64, capacity),
             Kind::Shard | Kind::ActorType | Kind::Length { .. } => Column::of_type(name, &Type::U32, capacity),
-            Kind::Name | Kind::ActorName | Kind::StoredName(_) | Kind::NoName => {
+            Kind::Name | Kind::Form | Kind::ActorName | Kind::StoredName(_) | Kind::NoName => {
                 Column::nested(name, DataType::Text, [])
             }
         }
@@ -145,6 +145,9 @@ impl Column {
             }),
             Kind::NoName => self.append_texts(places, |_, _| false),
             Kind::Name => self.append_names(places, |at| untyped_key_at(bytes, at)),
+            Kind::Form => self.append_texts(places, |at, out| {
+                untyped_key_at(bytes, at).kind().map(|kind| out.extend_from_slice(kind.as_bytes())).is_some()
+            }),
             Kind::ActorName => {
                 self.append_names(places, |at| UntypedKey { key: key_at(bytes, at), form: Form::Unknown })
             }

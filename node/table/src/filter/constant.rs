@@ -64,7 +64,7 @@ impl Constant {
             (kind, Literal::Text(text)) if usage == Usage::Equality && is_uuid(kind) && !text.is_empty() => {
                 Uuid::parse(text).map(|uuid| Constant::Text(uuid.to_string())).map_err(|error| error.to_string())
             }
-            (Kind::Value(Type::Struct(_)) | Kind::Name | Kind::StoredName(_), Literal::Text(text)) => {
+            (Kind::Value(Type::Struct(_)) | Kind::Name | Kind::Form | Kind::StoredName(_), Literal::Text(text)) => {
                 Ok(Constant::Text(text.clone()))
             }
             (Kind::Key | Kind::ActorKey, Literal::Text(text)) => match usage {
@@ -148,7 +148,11 @@ fn is_uuid(kind: &Kind) -> bool {
 fn takes_numbers(kind: &Kind) -> bool {
     !matches!(
         kind,
-        Kind::Name | Kind::StoredName(_) | Kind::ActorType | Kind::Value(Type::Bool | Type::Struct(_) | Type::Enum(_))
+        Kind::Name
+            | Kind::Form
+            | Kind::StoredName(_)
+            | Kind::ActorType
+            | Kind::Value(Type::Bool | Type::Struct(_) | Type::Enum(_))
     )
 }
 

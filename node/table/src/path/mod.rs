@@ -10,13 +10,14 @@ pub(crate) use syntax::{Literal, PathSyntax};
 
 use crate::{is_no_actor, u32_at};
 
-/// The columns that every table has, as they are for untyped keys.
-pub(crate) const OWN_COLUMNS: [(&str, Source, Kind); 5] = [
+/// The columns that a table has beside the fields, as they are for untyped keys.
+pub(crate) const OWN_COLUMNS: [(&str, Source, Kind); 6] = [
     ("_key", Source::Key, Kind::Key),
     ("_name", Source::Key, Kind::Name),
     ("_handled", Source::Handled, Kind::Value(Type::U64)),
     ("_faults", Source::Faults, Kind::Value(Type::U32)),
     ("_shard", Source::Key, Kind::Shard),
+    ("_form", Source::Key, Kind::Form),
 ];
 
 /// The location and kind of a value in a row.
@@ -46,6 +47,8 @@ pub(crate) enum Kind {
     Key,
     /// The row's untyped key, shown as a name.
     Name,
+    /// Whether the row's untyped key is a name or a number, which is null while it may be either.
+    Form,
     /// The text of a `Text` or `Uuid` key, which is null while it is unknown.
     StoredName(KeyType),
     /// The name of a `u64` key, which is always null.
@@ -123,7 +126,7 @@ impl Kind {
     pub fn size(&self) -> usize {
         match self {
             Kind::Value(ty) => ty.size(),
-            Kind::Key | Kind::Name | Kind::NoName | Kind::Shard => size_of::<u64>(),
+            Kind::Key | Kind::Name | Kind::Form | Kind::NoName | Kind::Shard => size_of::<u64>(),
             Kind::StoredName(key) => key.bytes(),
             Kind::ActorKey | Kind::ActorName | Kind::ActorType => Type::ActorId.size(),
             Kind::Length { .. } => size_of::<u32>(),
@@ -139,7 +142,7 @@ impl Kind {
             Kind::Value(ty @ (Type::Struct(_) | Type::Enum(_) | Type::Array(..))) => format!("of type {}", ty.name()),
             Kind::Value(number) => format!("a number ({})", number.name()),
             Kind::Key | Kind::ActorKey => "a key".into(),
-            Kind::Name | Kind::ActorName | Kind::StoredName(_) | Kind::NoName => "text".into(),
+            Kind::Name | Kind::Form | Kind::ActorName | Kind::StoredName(_) | Kind::NoName => "text".into(),
             Kind::ActorType => "an actor type".into(),
             Kind::Shard | Kind::Length { .. } => "a number".into(),
         }

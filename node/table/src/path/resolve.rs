@@ -30,18 +30,19 @@ impl Path {
         Ok(path)
     }
 
-    /// Returns the paths of the columns that every table has.
+    /// Returns the paths of the columns that a table has beside the fields.
     pub fn own_columns(state: &Type) -> impl Iterator<Item = Path> + use<> {
         let key = state.key_type();
         let text_at = state.key_at(key);
-        OWN_COLUMNS.into_iter().map(move |(name, source, kind)| {
+        OWN_COLUMNS.into_iter().filter_map(move |(name, source, kind)| {
             let (source, offset, kind) = match (kind, text_at) {
                 (Kind::Name, Some(at)) => (Source::State, at, Kind::StoredName(key)),
                 (Kind::Name, None) if key == KeyType::U64 => (source, 0, Kind::NoName),
                 (Kind::Key, _) if key != KeyType::Untyped => (source, 0, Kind::Value(Type::U64)),
+                (Kind::Form, _) if key != KeyType::Untyped => return None,
                 (kind, _) => (source, 0, kind),
             };
-            Path { name: name.into(), source, place: Place { steps: Vec::new(), offset }, kind }
+            Some(Path { name: name.into(), source, place: Place { steps: Vec::new(), offset }, kind })
         })
     }
 
@@ -66,7 +67,8 @@ impl Path {
         let own = Path::own_columns(state).find(|own| own.name == name);
         let found = if syntax.is_backticked { field.or(own) } else { own.or(field) };
         found.ok_or_else(|| {
-            let known = names(fields).chain(OWN_COLUMNS.map(|(own, ..)| own));
+            let own: Vec<Path> = Path::own_columns(state).collect();
+            let known = names(fields).chain(own.iter().map(|own| own.name.as_str()));
             let hint = match fields.iter().find_map(|field| nested(field, name)) {
                 Some(path) => format!("did you mean `{path}`?"),
                 None => suggest::hint(name, known),

@@ -82,3 +82,14 @@ fn a_name_and_the_number_with_its_bits_are_listed_and_found_apart() {
     assert_eq!(row("number:27713", "_name is null"), r#"{"_name":null,"_handled":0}"#);
     assert_eq!(row("number:27713", "_name = 'Al'"), "");
 }
+
+#[test]
+fn the_form_tells_a_name_from_a_guess() {
+    let row = |key, filter| listed(KeyType::Untyped, key, "_name, _form", filter, &TypeNames::default());
+    assert_eq!(row("Al", "_form = 'name'"), r#"{"_name":"Al","_form":"name"}"#);
+    assert_eq!(row("whichever:Al", "_form is null"), r#"{"_name":"Al","_form":null}"#);
+    assert_eq!(row("whichever:Al", "_form = 'name'"), "");
+    for number in ["number:27713", "whichever:7"] {
+        assert_eq!(row(number, "_form = 'number'"), r#"{"_name":null,"_form":"number"}"#);
+    }
+}
