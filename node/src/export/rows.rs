@@ -13,7 +13,7 @@ use std::io::{BufReader, BufWriter, Read, Seek, Write};
 use std::path::PathBuf;
 
 use ringhold_actor::former::Version;
-use ringhold_actor::id::Key;
+use ringhold_actor::id::{Form, Key};
 use ringhold_actor::schema::Schema;
 use ringhold_table::Row;
 
@@ -127,7 +127,8 @@ impl RowFile {
         for _ in 0..self.actors {
             let row = self.next(&mut reader, &mut bytes)?;
             let state = version.state(row.state).map_err(|why| {
-                let actor = format!("{} {}", now.name, self.schema.key_in_state(row.key, row.state));
+                let key = self.schema.key_in_state(row.key, row.state).with_form(Form::split(row.handled).1);
+                let actor = format!("{} {key}", now.name);
                 Error::NotConverted { actor, why }
             })?;
             writer.push(&Row { state: &state, ..row })?;

@@ -63,10 +63,11 @@ pub struct Bound {
 }
 
 /// Reduces a name to its letters and digits in lower case, so that `First Name` matches `first_name`. A leading
-/// underscore is kept, because `_name` is not the field `name`.
+/// underscore is kept, because `_name` is not the field `name`, and so is a backtick before it.
 pub fn folded(name: &str) -> String {
     let letters = name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase);
-    name.starts_with('_').then_some('_').into_iter().chain(letters).collect()
+    let mark = name.chars().next().filter(|_| name.starts_with('_') || name.starts_with("`_"));
+    mark.into_iter().chain(letters).collect()
 }
 
 impl Target {
@@ -150,7 +151,11 @@ impl Target {
             return Err(format!("there is no column `{name}` for the keys: name one with --key. {listed}{or_header}"));
         };
         for field in &self.fields {
-            header.bind(&field.name, &field.name, field, 0, args)?;
+            // A listing puts a field in backticks if it has the name of one of the listing's own columns.
+            let quoted = format!("`{}`", field.name);
+            let is_quoted = OWN_COLUMNS.contains(&field.name.as_str())
+                && (columns.contains(&quoted) || self.tag.is_none() && is_listed_key(&columns[key]));
+            header.bind(&field.name, if is_quoted { &quoted } else { &field.name }, field, 0, args)?;
         }
         let (handled, faults) = (header.find("_handled")?, header.find("_faults")?);
         let unused = header.unused();
@@ -171,8 +176,10 @@ impl Target {
                 header.listed()
             ));
         }
-        let listed =
-            |name: &str| columns.iter().position(|column| column == name).filter(|_| is_listed_key(&columns[key]));
+        let listed = |name: &str| {
+            let at = columns.iter().position(|column| column == name && !is_ignored(column));
+            at.filter(|_| is_listed_key(&columns[key]))
+        };
         let (name, form, fields) = (listed("_name"), listed("_form"), header.bound);
         Ok(Binding { columns: columns.to_vec(), key, name, form, fields, handled, faults, missing, unused })
     }

@@ -157,38 +157,85 @@ pub fn read(cell: &Cell<'_>, column: &str, key_type: KeyType, style: &Style) -> 
     }
 }
 
-/// Returns the form of a listed key, from the cells `_name` and `_form`. Without the latter, the name may be a guess, which would
-/// exclude the actor's real key if it is wrong.
-pub fn listed_form(
-    key: &FullKey,
-    name: Option<&Cell<'_>>,
-    form: Option<&Cell<'_>>,
-    style: &Style,
-) -> Result<Form, String> {
-    if key.key_type() != KeyType::Untyped {
-        return Ok(Form::Unknown);
-    }
-    let number = UntypedKey::number(key.key.0);
-    let named = name.and_then(|name| match name {
-        Cell::Json("null") => Some(number),
-        _ => Key::parse(style.text(name).unwrap_or(name.as_str())).ok().filter(|named| named.key == key.key),
-    });
-    let stated = match form
-        .filter(|form| !matches!(form, Cell::Json("null")) && !style.is_null(form, false))
-        .map(|form| form.as_str().trim())
-    {
-        None | Some("") => {
-            return Ok(named.filter(|named| named.contradicts_guess()).map_or(Form::Unknown, |named| named.form));
+/// The cells in which a listing describes a key. `form` is there only if the listed keys were untyped.
+#[derive(Clone, Copy)]
+pub struct Listed<'a> {
+    pub name: Option<&'a Cell<'a>>,
+    pub form: Option<&'a Cell<'a>>,
+}
+
+impl Listed<'_> {
+    /// Reads the key in `cell`, of the column `_key` or `_name`.
+    pub fn read(self, cell: &Cell<'_>, column: &str, key_type: KeyType, style: &Style) -> Result<FullKey, String> {
+        let is_name = self.is_name(style)?;
+        if key_type.is_stored() && self.form.is_some() {
+            let text = style.text(cell).unwrap_or(cell.as_str());
+            if let Some(plain) = ["name:", "number:"].iter().find_map(|prefix| text.strip_prefix(prefix)) {
+                return key_type.parse(plain);
+            }
         }
-        Some("number") => number.form,
-        Some("name") if number.form == Form::Number => Form::Name,
-        Some("name") => return Err(format!("the key {number} is not a name")),
-        Some(other) => return Err(format!("expected `name`, `number` or nothing, found `{}`", excerpt(other))),
+        let key = read(cell, column, key_type, style)?;
+        match key_type {
+            KeyType::Untyped => {
+                let named = match self.name {
+                    _ if column == "_name" => Some(key.untyped()),
+                    Some(Cell::Json("null")) if is_name.is_none() => Some(UntypedKey::number(key.key.0)),
+                    Some(name) if !is_empty(name, style) => Some(read_name(name, key.key, style)?),
+                    _ => None,
+                };
+                form_of(key.key, named, is_name).map(|form| key.with_form(form))
+            }
+            KeyType::U64 if is_name == Some(true) => {
+                Err("`_form` says that the key is a name, and this type's keys are `u64`s: add \
+                     --ignore _form to use the number"
+                    .into())
+            }
+            _ => Ok(key),
+        }
+    }
+
+    /// Returns whether `_form` says `name` or `number`, unless it is empty.
+    fn is_name(self, style: &Style) -> Result<Option<bool>, String> {
+        match self.form.filter(|form| !is_empty(form, style)).map(|form| form.as_str().trim()) {
+            None => Ok(None),
+            Some("name") => Ok(Some(true)),
+            Some("number") => Ok(Some(false)),
+            Some(other) => Err(format!("`_form` must be `name`, `number` or empty, not `{}`", excerpt(other))),
+        }
+    }
+}
+
+/// Combines `_name` and `_form`. Without the latter, the name may be a guess, which would exclude the actor's real key if it is wrong.
+fn form_of(key: Key, named: Option<UntypedKey>, is_name: Option<bool>) -> Result<Form, String> {
+    let number = UntypedKey::number(key.0);
+    let stated = match is_name {
+        None => return Ok(named.filter(|named| named.contradicts_guess()).map_or(Form::Unknown, |named| named.form)),
+        Some(false) => number.form,
+        Some(true) if number.form == Form::Number => Form::Name,
+        Some(true) => return Err(format!("`_form` says that the key is a name, but {number} is none")),
     };
     match named.filter(|named| named.form.conflicts_with(stated)) {
-        Some(named) => Err(format!("it contradicts the key `{named}` in `_name`")),
+        Some(named) => Err(format!("`_form` contradicts the key `{named}` in `_name`")),
         None => Ok(stated),
     }
+}
+
+fn is_empty(cell: &Cell<'_>, style: &Style) -> bool {
+    cell.as_str().trim().is_empty()
+        || matches!(cell, Cell::Json("null") | Cell::NotFinite(_))
+        || style.is_null(cell, true)
+}
+
+/// Reads a cell of `_name`, which must be this key. In CSV it may be a number, in any format.
+fn read_name(name: &Cell<'_>, key: Key, style: &Style) -> Result<UntypedKey, String> {
+    let text = style.text(name).unwrap_or(name.as_str());
+    let number = || whole_number(text, style).ok().filter(|number| *number == key.0).map(UntypedKey::number);
+    Key::parse(text).ok().filter(|named| named.key == key).or_else(number).ok_or_else(|| {
+        format!(
+            "`_name` is `{}`, which is another key: correct one of them, or add --key _name or --ignore _name",
+            excerpt(text)
+        )
+    })
 }
 
 fn whole_number(text: &str, style: &Style) -> Result<u64, String> {

@@ -310,7 +310,13 @@ impl<'a> Reading<'a> {
             json::write_bytes(ty, &value, &target.names, zeros).map_err(|error| wrong(column, error.to_string()))
         };
 
-        let key = keys::read(&cells[binding.key], &columns[binding.key], target.key_type, style_of(None));
+        let (cell, column) = (&cells[binding.key], &columns[binding.key]);
+        let key = if binding.has_listed_keys() {
+            let [name, form] = [binding.name, binding.form].map(|column| column.map(|column| &cells[column]));
+            keys::Listed { name, form }.read(cell, column, target.key_type, style_of(None))
+        } else {
+            keys::read(cell, column, target.key_type, style_of(None))
+        };
         let key = key.map_err(|why| wrong(binding.key, why))?;
         for bound in &binding.fields {
             let style = style_of(Some(bound.offset));
@@ -331,15 +337,14 @@ impl<'a> Reading<'a> {
         if let Some(column) = binding.handled.filter(|_| handled > Form::COUNT_MAX) {
             return Err(wrong(column, format!("{handled} is more messages than an actor can have handled")));
         }
-        let form = match binding.has_listed_keys() {
-            true => {
-                let [name, form] = [binding.name, binding.form].map(|column| column.map(|column| &cells[column]));
-                keys::listed_form(&key, name, form, style)
-                    .map_err(|why| wrong(binding.form.unwrap_or(binding.key), why))?
-            }
-            false => key.form(),
-        };
-        Ok(Encoded { place, key: key.key, form, handled, faults: u32::try_from(faults).unwrap_or(u32::MAX), bytes })
+        Ok(Encoded {
+            place,
+            key: key.key,
+            form: key.form(),
+            handled,
+            faults: u32::try_from(faults).unwrap_or(u32::MAX),
+            bytes,
+        })
     }
 
     fn bind(&mut self, columns: &[String]) -> Result<Binding, String> {

@@ -81,8 +81,13 @@ impl Key {
     /// says how to write each. No two texts without a prefix are the same key.
     pub fn parse(text: &str) -> Result<UntypedKey, String> {
         let Some(text) = text.strip_prefix(WHICHEVER) else { return Key::parse_with_form(text) };
-        let is_number = is_digits(text) && !text.starts_with('0');
-        let key = if is_number { parse_number(text)? } else { Key::parse_with_form(text)?.key };
+        let key = match Key::parse_with_form(text) {
+            Ok(untyped) => untyped.key,
+            // A name and a number with the same bits are no longer ambiguous.
+            Err(why) if !is_digits(text) => Key::name(text).filter(|_| !text.contains(':')).ok_or(why)?,
+            Err(why) if text.starts_with('0') => return Err(why),
+            Err(_) => parse_number(text)?,
+        };
         Ok(UntypedKey { key, form: Form::Unknown })
     }
 
@@ -434,7 +439,8 @@ mod tests {
         for text in ["whichever:27713", "whichever:Al", "whichever:name:Al", "whichever:number:27713"] {
             assert_eq!(Key::parse(text), Ok(UntypedKey { key: Key(27_713), form: Form::Unknown }), "{text}");
         }
-        for none in ["whichever:", "whichever:007", "whichever:whichever:7", "whichever:ninebytes"] {
+        assert_eq!(Key::parse("whichever:*"), Key::parse("whichever:42"));
+        for none in ["whichever:", "whichever:name:", "whichever:007", "whichever:whichever:7", "whichever:ninebytes"] {
             assert!(Key::parse(none).is_err(), "{none}");
         }
     }

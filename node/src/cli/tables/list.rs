@@ -56,8 +56,7 @@ pub fn list(globals: &Globals, args: &ListArgs, output: Output) -> Result<u8, Fa
         let (schema, filter) = (scope.schema(&args.which.type_name)?, args.which.only.filter.as_deref());
         parse_filter(filter, schema)?;
         sort.map(|sort| parse_order(sort, schema)).transpose()?;
-        let is_file = matches!(format, Some(Format::Csv | Format::Jsonl));
-        let columns = args.columns.as_deref().or(Selection::for_import(&schema.state).filter(|_| is_file));
+        let columns = args.columns.as_deref().or(Selection::for_import(&schema.state).filter(|_| !for_people));
         let selection = parse_columns(columns, schema)?;
         let mut listing = Listing::new(format, &selection, args, scope.names());
         let read = async |snapshot: &Snapshot| {

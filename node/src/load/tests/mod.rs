@@ -2,6 +2,7 @@
 
 mod exact;
 mod formats;
+mod listings;
 
 use std::ops::ControlFlow;
 
@@ -411,37 +412,5 @@ fn a_last_line_that_may_be_unfinished_is_held_back() {
         input.hold_back_unfinished_line(is_json);
         assert_eq!(input.unfinished.as_deref(), unfinished, "{text}");
         assert_eq!(input.with_unfinished_line().text, text);
-    }
-}
-
-#[test]
-fn a_listing_gives_a_key_its_form_unless_that_may_be_a_guess() {
-    use ringhold_actor::id::{Form, KeyType};
-
-    use super::input::Cell;
-
-    let style = super::value::Style::new(&FileArgs::default(), None, true);
-    let cell = |text: &'static str| if text == "null" { Cell::Json(text) } else { Cell::String(text.into()) };
-    let listed = |bits, name, form: Option<_>| {
-        let key = KeyType::Untyped.number(bits).unwrap();
-        super::keys::listed_form(&key, Some(&cell(name)), form.map(cell).as_ref(), &style)
-    };
-    for (bits, name, form) in [
-        (27_713, "null", Form::Number),
-        (27_713, "number:27713", Form::Number),
-        (27_713, "Al", Form::Unknown),
-        (65, "A", Form::Name),
-        (65, "null", Form::Unknown),
-        (66, "A", Form::Unknown),
-    ] {
-        for unstated in [None, Some("null"), Some("")] {
-            assert_eq!(listed(bits, name, unstated), Ok(form), "{bits}, {name}");
-        }
-    }
-    assert_eq!(listed(27_713, "Al", Some("name")), Ok(Form::Name));
-    assert_eq!(listed(65, "null", Some("number")), Ok(Form::Number));
-    assert_eq!(listed(7, "7", Some("number")), Ok(Form::Unknown));
-    for (bits, name, form) in [(27_713, "Al", "number"), (65, "null", "name"), (7, "7", "name"), (7, "7", "text")] {
-        assert!(listed(bits, name, Some(form)).is_err(), "{bits}, {name}, {form}");
     }
 }

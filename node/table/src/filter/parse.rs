@@ -246,24 +246,38 @@ impl<'a> Parser<'a> {
 
     fn one_of(&self, mut path: Located<Path>, literals: &[Located<Literal>]) -> Result<Condition, Error> {
         // Names are compared by their keys, so that `_name = 'hash:…'` finds an actor whose name cannot be shown.
-        if matches!(path.1.kind, Kind::Name) && literals.iter().all(|(_, literal)| matches!(literal, Literal::Text(_)))
+        let is_text = |(_, literal): &Located<Literal>| matches!(literal, Literal::Text(_));
+        if matches!(path.1.kind, Kind::Name) && literals.iter().all(is_text)
+            || matches!(path.1.kind, Kind::Key) && literals.iter().any(is_text)
         {
-            let mut constants = Vec::new();
-            for (at, literal) in literals {
-                let Literal::Text(text) = literal else { continue };
-                let key = Key::parse(text).map_err(|why| self.tokens.error(*at, why))?;
-                constants.extend(
-                    [key, UntypedKey { form: Form::Unknown, ..key }].map(|key| Constant::integer(with_form(key))),
-                );
-            }
-            Constant::sort(&mut constants);
-            return Ok(Condition::OneOf(Reader::of_untyped_key(&path.1), constants));
+            return self.one_of_keys(&path.1, literals);
         }
         let reader = self.reader(&mut path)?;
         let constants = literals.iter().map(|literal| self.constant(literal, &path.1, Usage::Equality));
         let mut constants = constants.collect::<Result<Vec<_>, _>>()?;
         Constant::sort(&mut constants);
         Ok(Condition::OneOf(reader, constants))
+    }
+
+    /// Compares an untyped key. Text never matches an actor with the other form, while a number stands for the bits alone.
+    fn one_of_keys(&self, path: &Path, literals: &[Located<Literal>]) -> Result<Condition, Error> {
+        let mut constants = Vec::new();
+        for literal in literals {
+            let wanted = match literal {
+                (at, Literal::Text(text)) => Key::parse(text).map_err(|why| self.tokens.error(*at, why))?,
+                _ => match self.constant(literal, path, Usage::Equality)? {
+                    Constant::Integer { floor, has_fraction: false } if let Ok(bits) = u64::try_from(floor) => {
+                        UntypedKey { key: Key(bits), form: Form::Unknown }
+                    }
+                    _ => continue,
+                },
+            };
+            let forms =
+                [Form::Unknown, Form::Number, Form::Name].into_iter().filter(|form| !form.conflicts_with(wanted.form));
+            constants.extend(forms.map(|form| Constant::integer(with_form(UntypedKey { form, ..wanted }))));
+        }
+        Constant::sort(&mut constants);
+        Ok(Condition::OneOf(Reader::of_untyped_key(path), constants))
     }
 
     fn reader(&self, (at, path): &mut Located<Path>) -> Result<Reader, Error> {

@@ -76,11 +76,19 @@ fn integers_of_64_bits_can_be_strings_that_name_their_actor() {
 
 #[test]
 fn a_name_and_the_number_with_its_bits_are_listed_and_found_apart() {
-    let row = |key, filter| listed(KeyType::Untyped, key, "_name, _handled", filter, &TypeNames::default());
+    let row = |key, filter: &str| listed(KeyType::Untyped, key, "_name, _handled", filter, &TypeNames::default());
     assert_eq!(row("Al", "_name = 'Al' and _key = 27713"), r#"{"_name":"Al","_handled":0}"#);
     assert_eq!(row("A", "_handled = 0"), r#"{"_name":"A","_handled":0}"#);
     assert_eq!(row("number:27713", "_name is null"), r#"{"_name":null,"_handled":0}"#);
-    assert_eq!(row("number:27713", "_name = 'Al'"), "");
+    for (key, other) in [("number:27713", "Al"), ("Al", "number:27713")] {
+        for filter in [format!("_name = '{other}'"), format!("_key = '{other}'"), format!("_key in (7, -1, '{other}')")]
+        {
+            assert_eq!(row(key, &filter), "", "{filter}");
+        }
+        for filter in ["_key = 'whichever:Al'", "_name = 'whichever:Al'", "_key in (27713, 'Bo')"] {
+            assert_ne!(row(key, filter), "", "{filter}");
+        }
+    }
 }
 
 #[test]

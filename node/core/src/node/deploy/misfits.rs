@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringhold_actor::former::{NotConverted, Version};
-use ringhold_actor::id::TypeId;
+use ringhold_actor::id::{Form, TypeId};
 use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::State;
@@ -37,13 +37,14 @@ pub(super) fn find(
         return Ok(());
     }
     store.visit(device, epoch, |_, record, _| {
-        if let Record::Actor { id, state, .. } = record
+        if let Record::Actor { id, handled, state, .. } = record
             && let Some(tenant) = doubtful.iter().find_map(|of| of.tenant_of(id.type_id))
             && let Some(version) = conversion.version(id.type_id)
             && let Err(why) = version.state(state)
         {
             let misfits = found.entry(version.schema.name.clone()).or_insert_with(|| {
-                let (key, tenant) = (version.schema.key_in_state(id.key, state), of_tenant(cluster, tenant));
+                let key = version.schema.key_in_state(id.key, state).with_form(Form::split(handled).1);
+                let tenant = of_tenant(cluster, tenant);
                 let why = matches!(why, NotConverted::Value { .. }).then(|| why.to_string());
                 Misfits { count: 0, actor: format!("{} {key}{tenant}", version.schema.name), why }
             });

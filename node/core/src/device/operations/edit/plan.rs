@@ -100,7 +100,7 @@ impl ImportedActors {
         if self.schema.key_type() == KeyType::Untyped && row.form.conflicts_with(stored.form) {
             let name = &self.schema.name;
             return Err(format!(
-                "the keys `{row}` and `{stored}` of `{name}` have the same 64 bits: change one of them"
+                "the keys `{row}` and `{stored}` of `{name}` have the same 64 bits: change one, or delete its actor"
             ));
         }
         if self.schema.state.key_at(self.schema.key_type()).is_none() {
@@ -111,7 +111,7 @@ impl ImportedActors {
         if row.text().is_some() && other.text().is_some() && row != other {
             let name = &self.schema.name;
             return Err(format!(
-                "the keys `{row}` and `{other}` of `{name}` have the same 64-bit hash: change one of them"
+                "the keys `{row}` and `{other}` of `{name}` have the same 64-bit hash: change one, or delete its actor"
             ));
         }
         Ok(())
