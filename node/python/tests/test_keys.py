@@ -162,7 +162,7 @@ def test_a_listing_keeps_names_numbers_and_undecided_keys(tmp_path, extension):
         listed = run("list", "account", "--format", extension, "--sort", "_key")
         (tmp_path / f"all.{extension}").write_bytes(listed)
         run("delete", "account", "--all", "--yes")
-        run("import", "account", tmp_path / f"all.{extension}")
+        run("import", tmp_path / f"all.{extension}", "--type", "account", "--yes")
         assert run("list", "account", "--format", extension, "--sort", "_key") == listed
         for other in (27_713, 65, "B", "Bo"):
             assert refusal_of(accounts[other].ask, "Read") == "key_collision"
