@@ -57,6 +57,7 @@ pub mod gpu_check;
 mod load;
 mod progress;
 mod s3;
+mod secrets;
 mod source;
 pub mod testing;
 mod values;

@@ -28,9 +28,21 @@ pub fn cause(error: &(dyn Error + 'static)) -> String {
 
 /// Describes a failed request. `variable` is the one that names the trusted authorities.
 pub fn explain(error: reqwest::Error, variable: &str) -> String {
-    let cause = cause(&error.without_url());
+    let error = error.without_url();
+    let cause = cause(&error);
     let remedy = format!("The server's certificate must be issued by a separate authority, which {variable} can name");
-    if cause.contains("peer certificate") { format!("{cause}. {remedy}") } else { cause }
+    if is_about_certificate(&error) { format!("{cause}. {remedy}") } else { cause }
+}
+
+fn is_about_certificate(error: &(dyn Error + 'static)) -> bool {
+    if let Some(rustls::Error::InvalidCertificate(_)) = error.downcast_ref() {
+        return true;
+    }
+    // The source of an `io::Error` skips the error that it wraps.
+    match error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+        Some(wrapped) => is_about_certificate(wrapped),
+        None => error.source().is_some_and(is_about_certificate),
+    }
 }
 
 /// Returns a randomised pause before the next attempt.

@@ -77,18 +77,22 @@ async fn admit(inner: &Inner, connection: &Connection, hello: &[u8]) -> Result<A
         return Err(PeerRefused::Certificate);
     }
     let service = inner.service.upgrade().ok_or(PeerRefused::Stopping)?;
-    if super::is_revoked(&*service, connection) {
-        return Err(PeerRefused::Service(super::REVOKED.into()));
-    }
+    let is_revoked = super::is_revoked(&*service, connection);
     let about = service.about();
     wire::Protocol::of_hello(hello).map_err(invalid)?.check("the connecting node")?;
     let peer: PeerHello = wire::decode(hello).map_err(invalid)?;
     hello::compare(&peer, &about).inspect_err(|refused| {
-        if let PeerRefused::Cluster { caller, .. } = refused {
+        if let PeerRefused::Cluster { caller, .. } = refused
+            && !is_revoked
+        {
             service.met_other_cluster(*caller, &peer.node.address);
         }
     })?;
+    // A removed node's certificate is revoked too, but the node must learn of its removal.
     service.judge(&peer, connection.remote_address())?;
+    if is_revoked {
+        return Err(PeerRefused::Service(super::REVOKED.into()));
+    }
     let presence = inner.present.arrive(&peer.node, connection).await?;
     // Check again: a concurrent revocation closes only the connections that were already registered.
     if super::is_revoked(&*service, connection) {

@@ -20,7 +20,7 @@ pub enum Command {
     Admit(Admission),
     /// Starts or stops draining a node. A draining node is to be emptied, and is assigned no new work.
     Drain { node: NodeNumber, draining: bool },
-    /// Removes a node that owns nothing from the members.
+    /// Removes a node that owns nothing from the members, and revokes its certificates.
     Remove { node: NodeNumber },
     /// Transfers shards from one device to another at `at_s` (seconds since the Unix epoch). `runs` contains the
     /// incarnations of the two nodes when the migration began. The command is refused if either node has restarted
@@ -59,7 +59,7 @@ pub enum Command {
     Revoke { serial: Vec<u8>, expires_s: u64, now_s: u64 },
     /// Adds a tenant, or changes its quota.
     SetTenant { name: String, quota: Quota },
-    /// Removes a tenant. Refused unless its quota is 0 actors.
+    /// `RemoveTenantAt` without a time, as versions up to 6 wrote it.
     RemoveTenant { number: u8 },
     /// Sets how many actors a tenant may have. Unlike `SetTenant`, it cannot add a tenant that has just been removed.
     LimitTenant { number: u8, actors: Option<u64> },
@@ -82,6 +82,10 @@ pub enum Command {
     AcceptLoss(AcceptedLoss),
     /// Makes the nodes of a switch start the previous text again.
     Retract(Box<Retraction>),
+    /// Removes a tenant, and ends the certificates that were issued for it before `now_us`. Refused unless its quota is 0 actors.
+    RemoveTenantAt { number: u8, now_us: u64 },
+    /// Records the serial numbers and expiries of the certificates in a member's data directory. `now_s`: as in `UseToken`.
+    RecordCertificates { node: NodeNumber, certificates: BTreeMap<Vec<u8>, u64>, now_s: u64 },
 }
 
 /// A node's request for admission.

@@ -207,6 +207,7 @@ impl State {
             return Err(Refused::StillOwns { node, shards });
         }
         self.nodes.remove(&node);
+        self.revoke_certificates_of(node);
         self.leave_switch(node);
         self.given_up.remove(&node);
         self.forget_revision_of(node);

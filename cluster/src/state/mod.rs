@@ -12,7 +12,7 @@
 //! | nodes and their actor types; how a node is admitted | `members.rs`, `admission.rs` |
 //! | devices, replicas and failover; the owners of shards | `devices.rs`, `shards.rs` |
 //! | settings | [`ringhold_wire::settings`], `settings.rs`, `copies.rs` |
-//! | join tokens and revoked certificates; access tokens; tenants | `tokens.rs`, `access.rs`, `tenants.rs` |
+//! | join tokens, and revoked certificates and those of nodes; access tokens; tenants | `tokens.rs`, `access.rs`, `tenants.rs` |
 //! | the revisions of the source file, and deploys | `program/` |
 //! | the consumers of events | `consumers.rs` |
 //! | scheduled backups; accepted losses | `backups.rs`, `losses.rs` |
@@ -91,11 +91,12 @@ pub struct State {
     pub used_tokens: BTreeMap<Vec<u8>, u64>,
     /// Likewise for revoked certificates.
     revoked: BTreeMap<Vec<u8>, u64>,
+    /// Likewise for the certificates that each member has or had in its data directory.
+    node_certificates: BTreeMap<NodeNumber, BTreeMap<Vec<u8>, u64>>,
     /// By serial number.
     access_tokens: BTreeMap<String, TokenRecord>,
     tenants: BTreeMap<u8, Tenant>,
-    /// The names of removed tenants.
-    removed_tenants: BTreeMap<u8, String>,
+    removed_tenants: BTreeMap<u8, tenants::Tombstone>,
     /// The most copies that all devices with shards have had at once, or 0 before that is known: see `copies.rs`.
     copies_reached: u32,
     backups: backups::Backups,
@@ -165,7 +166,11 @@ impl State {
             Command::Restore(state) => self.restore(*state),
             Command::Revoke { serial, expires_s, now_s } => self.revoke(&serial, expires_s, now_s),
             Command::SetTenant { name, quota } => self.set_tenant(&name, quota),
-            Command::RemoveTenant { number } => self.remove_tenant(number),
+            Command::RemoveTenant { number } => self.remove_tenant(number, 0),
+            Command::RemoveTenantAt { number, now_us } => self.remove_tenant(number, now_us),
+            Command::RecordCertificates { node, certificates, now_s } => {
+                self.record_certificates(node, certificates, now_s)
+            }
             Command::LimitTenant { number, actors } => self.limit_tenant(number, actors),
             Command::ClaimBackup { node, now_us } => Ok(self.claim_backup(node, now_us)),
             Command::ReleaseBackup { node, good_us } => Ok(self.release_backup(node, good_us)),

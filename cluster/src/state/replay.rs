@@ -83,7 +83,9 @@ fn first_version(command: &Command) -> Option<u16> {
             "dead_letter_bytes" | "event_bytes" | "event_retention" | "deploy" => Some(DEPLOYS),
             _ => None,
         },
-        Command::RemoveTenant { .. } | Command::LimitTenant { .. } => Some(TENANT_REMOVAL),
+        Command::RemoveTenant { .. } | Command::RemoveTenantAt { .. } | Command::LimitTenant { .. } => {
+            Some(TENANT_REMOVAL)
+        }
         _ => None,
     }
 }

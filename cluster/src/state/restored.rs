@@ -29,6 +29,7 @@ impl State {
         let founder = self.next_node();
         self.pass_program_to(founder, self.current_revision());
         (self.nodes, self.given_up) = Default::default();
+        self.node_certificates.clear();
         self.backups = Default::default();
         self.forget_unlisted_consumers();
         for (number, device) in &mut self.devices {

@@ -11,6 +11,7 @@ use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::program::keep_meaning;
+use super::tenants::Tombstone;
 use super::{
     AcceptedLoss, Cluster, Device, DeviceNumber, Member, NodeNumber, Quota, Rebalance, Settings, Shard, State,
     SwitchStep, Tenant, VERSION, VERSION_MIN, placement,
@@ -180,7 +181,7 @@ fn convert_tenant(state: &mut State, number: u8, field: u8, name: &[u8], value: 
         1 => state.tenants.get_mut(&number)?.quota.actors = Some(value),
         2 => state.tenants.get_mut(&number)?.quota.memory_bytes = Some(value),
         3 => state.tenants.get_mut(&number)?.quota.messages_per_s = Some(value),
-        4 => _ = state.removed_tenants.insert(number, name),
+        4 => _ = state.removed_tenants.insert(number, Tombstone { name, removed_us: 0 }),
         _ => return None,
     }
     Some(())
@@ -294,7 +295,7 @@ mod tests {
         assert_eq!(state.switch_step(2), Some(SwitchStep::Holding));
         let quota = Quota { memory_bytes: Some(12), ..Quota::default() };
         assert_eq!(state.tenants(), [Tenant { number: 1, name: "a".into(), quota }]);
-        assert_eq!(state.removed_tenants, [(2, "b".into())].into());
+        assert_eq!(state.removed_tenants, [(2, Tombstone { name: "b".into(), removed_us: 0 })].into());
         assert_eq!((&state.used_tokens, &state.revoked), (&[(vec![1, 2], 90)].into(), &[(vec![9], 99)].into()));
         assert!(state.accepted_losses().eq([AcceptedLoss { device: 3, at_s: 8 }]));
         assert_eq!(State::from_bytes(&state.to_bytes().unwrap()), Ok(state));

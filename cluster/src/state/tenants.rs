@@ -1,10 +1,11 @@
 //! The tenants that share a cluster, and their quotas.
 //!
 //! A removed tenant leaves a tombstone with its number and name. Checkpoints and messages identify an actor's tenant
-//! only by number, so a number must never be reused.
+//! only by number, so a number must never be reused. Certificates identify a tenant by name, so the tombstone also has the time of
+//! the removal.
 
 use ringhold_actor::tenant::TENANTS_MAX;
-use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
+use ringhold_wire::tls::{DEFAULT_TENANT, Principal, check_tenant, utc};
 use serde::{Deserialize, Serialize};
 
 use super::{Outcome, Quota, Refused, State};
@@ -18,6 +19,13 @@ pub struct Tenant {
     pub quota: Quota,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Tombstone {
+    pub name: String,
+    /// In microseconds since the Unix epoch; 0 if a version up to 6 has removed the tenant.
+    pub removed_us: u64,
+}
+
 impl State {
     /// Returns the tenants, by number.
     pub fn tenants(&self) -> Vec<Tenant> {
@@ -29,7 +37,7 @@ impl State {
         let quota = Quota { actors: Some(0), ..Quota::default() };
         self.removed_tenants
             .iter()
-            .map(|(number, name)| Tenant { number: *number, name: name.clone(), quota })
+            .map(|(number, removed)| Tenant { number: *number, name: removed.name.clone(), quota })
             .collect()
     }
 
@@ -38,20 +46,38 @@ impl State {
         self.tenants.keys().chain(self.removed_tenants.keys()).copied().max().unwrap_or(0)
     }
 
-    /// Returns the number of the tenant that a certificate names. The default tenant's number is 0. A cluster that has
-    /// never had a tenant treats all clients alike.
+    /// Returns the number of the tenant with this name. The default tenant's number is 0.
     ///
     /// # Errors
-    /// If the cluster has or had tenants, and `name` is not a current one.
+    /// If there is no such tenant.
     pub fn tenant_number(&self, name: &str) -> Result<u8, String> {
         match self.tenants.values().find(|tenant| tenant.name == name) {
             Some(tenant) => Ok(tenant.number),
-            None if name == DEFAULT_TENANT || self.last_tenant() == 0 => Ok(0),
-            None if self.removed_tenants.values().any(|removed| removed == name) => {
-                Err(format!("the tenant `{name}` was removed from the cluster"))
-            }
+            None if name == DEFAULT_TENANT => Ok(0),
+            None if self.removed_us(name).is_some() => Err(format!("the tenant `{name}` was removed from the cluster")),
             None => Err(format!("the cluster has no tenant `{name}`: `ringhold cluster tenant {name}` adds it")),
         }
+    }
+
+    /// Returns the number of the tenant that a certificate belongs to.
+    ///
+    /// # Errors
+    /// If that tenant does not exist, even if a later one has its name.
+    pub fn tenant_of(&self, client: &Principal) -> Result<u8, String> {
+        let name = &client.grant.tenant;
+        let number = self.tenant_number(name)?;
+        match self.removed_us(name).filter(|removed_us| client.issued_us < *removed_us) {
+            None => Ok(number),
+            Some(removed_us) => Err(format!(
+                "it was issued for an earlier tenant `{name}`, which was removed at {}: issue a new one",
+                utc(removed_us / 1_000_000)
+            )),
+        }
+    }
+
+    /// Returns when a tenant with this name was last removed.
+    fn removed_us(&self, name: &str) -> Option<u64> {
+        self.removed_tenants.values().filter(|removed| removed.name == name).map(|removed| removed.removed_us).max()
     }
 
     /// Adds a tenant, or changes its quota.
@@ -74,7 +100,7 @@ impl State {
 
     /// Replaces a tenant with its tombstone. The state does not track actors, so the proposer verifies that the tenant
     /// has none while its quota is zero. That check is valid only if the quota is still zero.
-    pub(super) fn remove_tenant(&mut self, number: u8) -> Result<Outcome, Refused> {
+    pub(super) fn remove_tenant(&mut self, number: u8, now_us: u64) -> Result<Outcome, Refused> {
         if self.removed_tenants.contains_key(&number) {
             return Ok(Outcome::Done);
         }
@@ -85,7 +111,7 @@ impl State {
         }
         self.remove_consumers(|consumer| consumer.opening.tenant == number);
         self.tenants.remove(&number);
-        self.removed_tenants.insert(number, name);
+        self.removed_tenants.insert(number, Tombstone { name, removed_us: now_us });
         Ok(Outcome::Done)
     }
 
@@ -167,7 +193,7 @@ mod tests {
         assert_eq!((state.tenants(), state.revoked().count()), (expected.clone(), 1));
         assert_eq!((state.tenant_number("bank"), state.tenant_number(DEFAULT_TENANT)), (Ok(2), Ok(0)));
         assert!(state.tenant_number("pub").is_err());
-        assert_eq!(State::default().tenant_number("pub"), Ok(0));
+        assert!(State::default().tenant_number("pub").is_err());
         let restored = state.for_new_cluster(Cluster { id: [1; 16], name: "new".into() });
         assert_eq!(State::from_bytes(&restored.to_bytes().unwrap()).unwrap().tenants(), expected);
         let mut state = restored;

@@ -1,6 +1,8 @@
-//! Used join tokens and revoked certificates.
+//! Used join tokens, revoked certificates, and the certificates that a node's removal revokes.
 
-use super::{Outcome, Refused, State};
+use std::collections::BTreeMap;
+
+use super::{NodeNumber, Outcome, Refused, State};
 
 /// The maximum number of used join tokens that are remembered.
 pub const TOKENS_MAX: usize = 65_536;
@@ -39,6 +41,37 @@ impl State {
         Ok(Outcome::Done)
     }
 
+    pub(super) fn record_certificates(
+        &mut self,
+        node: NodeNumber,
+        certificates: BTreeMap<Vec<u8>, u64>,
+        now_s: u64,
+    ) -> Result<Outcome, Refused> {
+        self.nodes.get(&node).ok_or(Refused::NoSuchNode(node))?;
+        // A certificate that was replaced stays valid until it expires.
+        let recorded = self.node_certificates.entry(node).or_default();
+        recorded.retain(|_, expires| expires.saturating_add(TOKEN_KEPT_S) > now_s);
+        recorded.extend(certificates);
+        Ok(Outcome::Done)
+    }
+
+    /// Returns whether the removal of this node would know of a certificate.
+    pub fn has_certificate(&self, node: NodeNumber, serial: &[u8]) -> bool {
+        self.node_certificates.get(&node).is_some_and(|recorded| recorded.contains_key(serial))
+    }
+
+    /// Revokes the certificates of a removed node, except those of which another member has a copy.
+    pub(super) fn revoke_certificates_of(&mut self, node: NodeNumber) {
+        let mut certificates = self.node_certificates.remove(&node).unwrap_or_default();
+        certificates.retain(|serial, _| !self.nodes.keys().any(|other| self.has_certificate(*other, serial)));
+        self.revoked.extend(certificates);
+    }
+
+    /// Returns the serial numbers of the revoked certificates that may be those of nodes, which access tokens never are.
+    pub fn revoked_nodes(&self) -> Vec<Vec<u8>> {
+        self.revoked.keys().filter(|serial| !self.access_tokens.contains_key(&hex::encode(serial))).cloned().collect()
+    }
+
     /// Forgets the used join tokens and the accepted losses, which mean nothing to another cluster.
     pub fn forget_tokens(&mut self) {
         self.used_tokens.clear();
@@ -53,5 +86,38 @@ impl State {
     /// Returns the serial numbers of revoked certificates, and when they expire.
     pub fn revoked(&self) -> impl Iterator<Item = (&[u8], u64)> {
         self.revoked.iter().map(|(serial, expires_s)| (&serial[..], *expires_s))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Command;
+    use super::super::tests::{admit, founded};
+    use super::*;
+
+    #[test]
+    fn a_removal_revokes_the_present_and_earlier_certificates_that_no_other_member_has() {
+        let mut state = founded();
+        for node in 1..=3 {
+            admit(&mut state, node, &["a"]).unwrap();
+        }
+        let later_s = 2 * TOKEN_KEPT_S;
+        for (node, serial, expires_s, now_s) in [
+            (2, 1, 5, 0),
+            (2, 2, u64::MAX, 0),
+            (2, 3, u64::MAX, later_s),
+            (2, 4, u64::MAX, later_s),
+            (3, 4, u64::MAX, 0),
+        ] {
+            let certificates = [(vec![serial], expires_s)].into();
+            state.apply(Command::RecordCertificates { node, certificates, now_s }).unwrap();
+        }
+        let mut state = State::from_bytes(&state.to_bytes().unwrap()).unwrap();
+        state.apply(Command::Remove { node: 2 }).unwrap();
+        assert_eq!(state.revoked_nodes(), [[2], [3]]);
+        state.apply(Command::Remove { node: 3 }).unwrap();
+        assert_eq!(state.revoked_nodes(), [[2], [3], [4]]);
+        let late = Command::RecordCertificates { node: 3, certificates: BTreeMap::new(), now_s: 0 };
+        assert_eq!(state.apply(late), Err(Refused::NoSuchNode(3)));
     }
 }

@@ -33,7 +33,7 @@ macro_rules! kinds {
 kinds! {
     Invalid "invalid" BAD_REQUEST "A key, a message or a parameter is wrong. Nothing was sent.",
     Unauthorized "unauthorized" UNAUTHORIZED "The token is missing, invalid, expired or revoked.",
-    Forbidden "forbidden" FORBIDDEN "The request names another host, or comes from a page of another site.",
+    Forbidden "forbidden" FORBIDDEN "The request names another host, or comes from a page of another site, or from another user while there is no login.",
     Denied "denied" FORBIDDEN "The role or the tenant of the token, or of the gateway's certificate, does not allow it.",
     NotFound "not_found" NOT_FOUND "There is no such path.",
     UnknownType "unknown_type" NOT_FOUND "The cluster has no such actor type.",

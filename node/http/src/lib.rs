@@ -1,7 +1,7 @@
 //! The HTTP gateway of a Ringhold cluster, with its web console. `ringhold http` runs it.
 //!
-//! The gateway is an ordinary client. Without a login it has one certificate, with which every request acts, so it listens only on local
-//! addresses. With a login, each request carries a token, and acts with the certificate in that token (`token.rs`). Run the gateway on
+//! The gateway is an ordinary client. Without a login it has one certificate, with which every request acts, so it serves only its own
+//! user. With a login, each request carries a token, and acts with the certificate in that token (`token.rs`). Run the gateway on
 //! a single-threaded runtime, so that an ask is never handed from thread to thread.
 //!
 //! Read [`Gateway`] first. `routes.rs` lists the paths.
@@ -26,6 +26,7 @@ mod listen;
 mod malformed;
 mod metrics;
 mod openapi;
+mod peer;
 mod query;
 mod routes;
 mod server;
@@ -57,7 +58,7 @@ pub type TypeVersion = Box<dyn Fn(&ActorType) -> Option<u32> + Send + Sync>;
 pub struct Options {
     /// The socket to serve.
     pub listen: Listen,
-    /// Whether requests need a token. An address or a public URL that other machines can reach requires it.
+    /// Whether requests need a token. Without it, the gateway serves only its own user, on this machine.
     pub login: bool,
     /// The certificate with which the gateway serves TLS.
     pub https: Option<HttpsFiles>,
@@ -104,18 +105,8 @@ impl Options {
 
     /// Describes a risk that the operator should know of.
     fn warning(&self) -> Option<String> {
-        if let Some(url) = self.public_url.as_ref().filter(|url| !url.is_https() && !url.is_local()) {
-            return Some(format!("tokens travel unencrypted to {url}: use HTTPS unless you trust the network"));
-        }
-        if self.login || matches!(self.listen, Listen::Unix(_)) {
-            return None;
-        }
-        let grant = self.client.identity.principal()?.grant;
-        Some(format!(
-            "the port has no login: every user of this machine can act with the role `{}` in the tenant `{}`. Add \
-             --login to require tokens, or use --listen unix:PATH",
-            grant.role, grant.tenant
-        ))
+        let url = self.public_url.as_ref().filter(|url| !url.is_https() && !url.is_local())?;
+        Some(format!("tokens travel unencrypted to {url}: use HTTPS unless you trust the network"))
     }
 }
 

@@ -81,17 +81,18 @@ impl Listener {
         }
     }
 
-    pub async fn accept(&self) -> io::Result<Box<dyn Stream>> {
+    /// Returns a connection. One over TCP comes with its remote and its local address.
+    pub async fn accept(&self) -> io::Result<(Box<dyn Stream>, Option<(SocketAddr, SocketAddr)>)> {
         match self {
-            Listener::Tcp(listener, _) => {
-                let (stream, _) = listener.accept().await?;
+            Listener::Tcp(listener, local) => {
+                let (stream, remote) = listener.accept().await?;
                 stream.set_nodelay(true)?;
                 // Some sandboxes lack the option.
                 #[cfg(target_os = "linux")]
                 let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
-                Ok(Box::new(WriteTimeout::new(stream)))
+                Ok((Box::new(WriteTimeout::new(stream)), Some((remote, *local))))
             }
-            Listener::Unix(listener, _) => Ok(Box::new(WriteTimeout::new(listener.accept().await?.0))),
+            Listener::Unix(listener, _) => Ok((Box::new(WriteTimeout::new(listener.accept().await?.0)), None)),
         }
     }
 }

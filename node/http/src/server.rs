@@ -1,6 +1,7 @@
 //! Accepts connections, serves HTTP/1.1 on each, and shuts them down gracefully.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -13,8 +14,9 @@ use hyper::service::service_fn;
 use hyper::{Method, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use ringhold_client::client::{self, Code, Failed};
+use rustix::process::geteuid;
 use tokio::io::{copy, sink};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::body::{READ_TIMEOUT, Request, Response};
@@ -25,9 +27,9 @@ use super::listen::{Listener, Stream};
 use super::malformed::ErrorRewriter;
 use super::metrics::Metrics;
 use super::site::{self, Site};
-use super::{Options, accept, routes, sse};
+use super::{Options, accept, peer, routes, sse};
 
-/// How many connections beyond the limit may send one request, which gets 503 unless it is for monitoring.
+/// How many connections beyond the limit, or of other users, may send one request, which is refused unless it is for monitoring.
 /// Further ones are closed without an answer.
 const REFUSALS_MAX: usize = 64;
 /// How long a refused connection may take to send its request, and a finished one to stop sending.
@@ -36,6 +38,9 @@ const LINGER: Duration = Duration::from_secs(2);
 const HEAD_BYTES_MAX: usize = 256 << 10;
 
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
+
+/// The error for the requests on a connection that is not admitted.
+type Refusal = (Kind, String);
 
 /// The state that all requests share.
 pub struct Server {
@@ -86,8 +91,8 @@ impl Server {
     pub async fn accept(self: &Arc<Self>, listener: &Listener) -> Infallible {
         let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
         loop {
-            let stream = match listener.accept().await {
-                Ok(stream) => stream,
+            let (stream, addresses) = match listener.accept().await {
+                Ok(accepted) => accepted,
                 Err(error) => {
                     // The process has probably run out of file descriptors, until a connection closes.
                     tracing::warn!("cannot accept a connection: {error}");
@@ -95,15 +100,15 @@ impl Server {
                     continue;
                 }
             };
-            let admitted = self.connections.clone().try_acquire_owned();
-            let has_room = admitted.is_ok();
+            let admitted = self.admit(addresses);
+            let refusal = admitted.as_ref().err().cloned();
             let Ok(slot) = admitted.or_else(|_| refusals.clone().try_acquire_owned()) else { continue };
             let server = self.clone();
             tokio::spawn(async move {
                 let _slot = slot;
-                let Some(mut stream) = server.secure(stream, has_room).await else { return };
+                let Some(mut stream) = server.secure(stream, refusal.is_none()).await else { return };
                 let mut connection = ErrorRewriter::new(&mut *stream);
-                let ended = server.serve(&mut connection, has_room).await;
+                let ended = server.serve(&mut connection, refusal.as_ref()).await;
                 let _ = timeout(LINGER, connection.finish(ended)).await;
                 // Closing with unread input resets the connection, and the client may lose the error response.
                 tokio::select! {
@@ -114,11 +119,34 @@ impl Server {
         }
     }
 
+    /// Returns a place for a connection with this remote and this local address, or the answer to its requests.
+    fn admit(&self, addresses: Option<(SocketAddr, SocketAddr)>) -> Result<OwnedSemaphorePermit, Refusal> {
+        if let Some((remote, local)) = addresses.filter(|_| !self.site.has_login) {
+            let cause = match peer::user(remote, local) {
+                Ok(user) if user == geteuid().as_raw() => None,
+                Ok(user) => Some(format!("the connection is from the user {user}")),
+                Err(why) => Some(format!("the user of the connection is unknown ({why})")),
+            };
+            if let Some(cause) = cause {
+                let remedy = "To serve others, start it with --login and give them tokens";
+                let text = format!("permission denied: the gateway serves only its own user, and {cause}. {remedy}");
+                return Err((Kind::Forbidden, text));
+            }
+        }
+        self.connections.clone().try_acquire_owned().map_err(|_| {
+            let max = self.connections_max;
+            (
+                Kind::Unreachable,
+                format!("all {max} connections are in use: reuse or close some, or raise --max-connections"),
+            )
+        })
+    }
+
     /// Performs the TLS handshake, if the server has a certificate.
-    async fn secure(&self, stream: Box<dyn Stream>, has_room: bool) -> Option<Box<dyn Stream>> {
+    async fn secure(&self, stream: Box<dyn Stream>, is_admitted: bool) -> Option<Box<dyn Stream>> {
         let Some(https) = &self.https else { return Some(stream) };
         let handshake = Box::pin(https.acceptor().accept(stream));
-        match timeout(first_request_timeout(has_room), handshake).await.ok()? {
+        match timeout(first_request_timeout(is_admitted), handshake).await.ok()? {
             Ok(stream) => Some(Box::new(stream)),
             Err(why) => {
                 tracing::debug!("a TLS handshake failed: {why}");
@@ -127,11 +155,11 @@ impl Server {
         }
     }
 
-    async fn serve(&self, stream: &mut ErrorRewriter<'_>, has_room: bool) -> hyper::Result<()> {
+    async fn serve(&self, stream: &mut ErrorRewriter<'_>, refusal: Option<&Refusal>) -> hyper::Result<()> {
         let has_request = AtomicBool::new(false);
         let service = service_fn(|request| {
             has_request.store(true, Relaxed);
-            async move { Ok::<_, Infallible>(self.answer(request, has_room).await) }
+            async move { Ok::<_, Infallible>(self.answer(request, refusal).await) }
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -146,7 +174,7 @@ impl Server {
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
         let unused = async {
-            sleep(first_request_timeout(has_room)).await;
+            sleep(first_request_timeout(refusal.is_none())).await;
             if has_request.load(Relaxed) {
                 std::future::pending::<()>().await;
             }
@@ -160,7 +188,7 @@ impl Server {
         connection.await
     }
 
-    async fn answer(&self, request: Request, has_room: bool) -> Response {
+    async fn answer(&self, request: Request, refusal: Option<&Refusal>) -> Response {
         let path = self.site.local_path(request.uri().path());
         let (began, route) = (Instant::now(), routes::name(path));
         let is_event_source =
@@ -171,13 +199,15 @@ impl Server {
             Ok(origin @ Some(_)) if request.method() == Method::OPTIONS => {
                 (Ok(site::preflight(request.headers())), origin)
             }
-            Ok(origin) if !has_room && !matches!(path, "/ready" | "/metrics") => (Err(self.full()), origin),
-            Ok(origin) => (routes::answer(self, request).await, origin),
+            Ok(origin) => match refusal.filter(|_| !matches!(path, "/ready" | "/metrics")) {
+                Some((kind, text)) => (Err(Error::new(*kind, text)), origin),
+                None => (routes::answer(self, request).await, origin),
+            },
         };
         let status: StatusCode = answered.as_ref().map_or_else(Error::status, Response::status);
         self.metrics.record(route, status, began.elapsed());
         // The gateway's own refusals may leave the body unread. hyper would then close the connection unannounced.
-        let closes = !has_room || (has_body && answered.as_ref().is_err_and(|error| error.code.is_none()));
+        let closes = refusal.is_some() || (has_body && answered.as_ref().is_err_and(|error| error.code.is_none()));
         let mut response = match answered {
             Ok(response) => response,
             Err(error) if is_event_source && error.is_temporary() => sse::retry_later(&error),
@@ -197,14 +227,6 @@ impl Server {
         response
     }
 
-    fn full(&self) -> Error {
-        let max = self.connections_max;
-        Error::new(
-            Kind::Unreachable,
-            format!("all {max} connections are in use: reuse or close some, or raise --max-connections"),
-        )
-    }
-
     /// Waits for open requests until the deadline, and for running actions. Then closes the clients.
     ///
     /// # Errors
@@ -216,6 +238,6 @@ impl Server {
     }
 }
 
-fn first_request_timeout(has_room: bool) -> Duration {
-    if has_room { READ_TIMEOUT } else { LINGER }
+fn first_request_timeout(is_admitted: bool) -> Duration {
+    if is_admitted { READ_TIMEOUT } else { LINGER }
 }

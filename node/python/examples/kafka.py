@@ -6,10 +6,9 @@ python kafka.py SERVERS TOPIC PARTITION
 
 python kafka.py SERVERS TOPIC --events TYPE
     Writes the events of an actor type to a topic at least once. A record's key is the actor's key, and its value is
-    like {"_kind": "Late", "minutes": 135}. Readers skip repeats by the header `id`.
+    the event as a webhook gets it, with `id`, `key`, `time` and `value`. Readers skip repeats by the header `id`.
 """
 
-import dataclasses
 import itertools
 import json
 import logging
@@ -133,20 +132,13 @@ def publish(cluster: ringhold.Cluster, servers: str, topic: str, actor_type: str
         for batch in consumer:
             if batch.gap:
                 logging.error("the topic %s will lack events of %s: %s", topic, actor_type, batch.gap)
-            for event in batch:
-                value = json.dumps(event.value, default=to_json)
-                kafka.produce(topic, value, str(event.key), headers={"id": str(event.id)}, on_delivery=on_delivery)
+            for value in batch.to_json():
+                event = json.loads(value)
+                kafka.produce(topic, value, str(event["key"]), headers={"id": event["id"]}, on_delivery=on_delivery)
             # `flush` also returns after failed deliveries, which only the callback reports.
             if kafka.flush() or errors:
                 raise KafkaException(*errors[:1])
             batch.ack()
-
-
-def to_json(value: object) -> object:
-    if dataclasses.is_dataclass(value):
-        fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-        return {"_kind": type(value).__name__, **fields}
-    return str(value)
 
 
 if __name__ == "__main__":

@@ -42,6 +42,10 @@ class _EventBatch:
         gap = self._native.gap
         return None if gap is None else Gap(*gap)
 
+    def to_json(self) -> list[str]:
+        """Returns each event as the JSON object that webhooks and `ringhold events follow` have."""
+        return self._native.to_json()
+
     def __len__(self) -> int:
         return len(self._native)
 

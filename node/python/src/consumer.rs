@@ -13,7 +13,7 @@ use pyo3::types::{PyList, PyTuple};
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::{Schema, Type, Variant};
 use ringhold_actor::time::Kind;
-use ringhold_client::client::dynamic::{find_type, type_names};
+use ringhold_client::client::dynamic::{event_json, find_type, type_names};
 use ringhold_client::client::{self, Error, Untyped};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -142,6 +142,10 @@ impl EventBatch {
 
     fn ids(&self) -> PyResult<Vec<u64>> {
         Ok(self.batch.get()?.events().map(|event| event.id()).collect())
+    }
+
+    fn to_json(&self) -> PyResult<Vec<String>> {
+        Ok(self.batch.get()?.events().map(|event| event_json(&event, &self.of.names).to_string()).collect())
     }
 
     fn keys(&self, py: Python<'_>) -> PyResult<Vec<Py<PyAny>>> {

@@ -9,6 +9,7 @@ import os
 import subprocess
 import threading
 import time
+from pathlib import Path
 
 import pytest
 from waiting import until
@@ -63,7 +64,7 @@ class Pager:
 
 
 @contextlib.contextmanager
-def webhook(answer):
+def webhook(answer, bytes_max=1 << 20):
     """Yields a URL and its requests so far. `answer` maps the number of a request to a status or a failure."""
     requests, ended = [], threading.Event()
 
@@ -72,8 +73,9 @@ def webhook(answer):
 
         def do_POST(self):
             body = self.rfile.read(int(self.headers["Content-Length"]))
-            request = {"headers": self.headers, "body": body, "at": time.monotonic(), "status": answer(len(requests))}
+            request = {"headers": self.headers, "path": self.path, "body": body, "at": time.monotonic()}
             requests.append(request)
+            request["status"] = 413 if len(body) > bytes_max else answer(len(requests) - 1)
             if request["status"] == "stall":
                 ended.wait()
             if request["status"] in ("stall", "close"):
@@ -143,6 +145,66 @@ def test_only_accepted_events_are_acknowledged(nodes):
                 failing.kill()
     assert [event["value"]["Late"]["minutes"] for event in accepted(before + after)] == [0, 1, 2]
     assert before[1]["headers"]["Idempotency-Key"] == after[0]["headers"]["Idempotency-Key"]
+
+
+def test_a_request_that_is_too_large_is_divided_and_a_webhook_that_is_gone_ends_the_command(nodes):
+    pager = Pager(nodes, "small", 40)
+    with webhook(lambda _: 410) as (url, requests):
+        assert "410 Gone. The events stay stored" in pager.run("forward", "--url", url, code=1).stderr
+    assert (len(requests), pager.backlog()) == (1, 40)
+    with webhook(lambda _: 200, bytes_max=50) as (url, requests):
+        assert "413 Payload Too Large to a single event" in pager.run("forward", "--url", url, "--attempts=1", code=1).stderr
+    with webhook(lambda _: 200, bytes_max=600) as (url, requests):
+        pager.run("forward", "--url", url, "--attempts=1", "--until-empty")
+    assert sorted(event["key"] for event in accepted(requests)) == list(range(40))
+    assert 0 < sum(each["status"] == 413 for each in requests) <= 4
+
+
+def test_a_gap_has_a_separate_request_so_that_an_event_keeps_its_id(nodes):
+    pager = Pager(nodes, "late", 1)
+    nodes.admin.set_settings(event_retention="1s")
+    until(lambda: pager.backlog() == 0)
+    nodes.admin.set_settings(event_retention="unlimited")
+    nodes.actors(Plane)[0].departed(7)
+    with webhook(lambda number: 500 if json.loads(requests[number]["body"])["events"] else 200) as (url, requests):
+        pager.run("forward", "--url", url, "--accept-gaps", "--attempts=1", code=1)
+    with webhook(lambda _: 200) as (url, after):
+        pager.run("forward", "--url", url, "--accept-gaps", "--until-empty")
+    gap = json.loads(requests[0]["body"])
+    assert gap["gap"] and not gap["events"] and len(accepted(after)) == 1
+    assert requests[-1]["headers"]["webhook-id"] == after[-1]["headers"]["webhook-id"]
+
+
+@pytest.mark.parametrize("in_files", [True, False])
+def test_the_process_list_shows_no_secret(nodes, tmp_path, in_files):
+    pager = Pager(nodes, f"quiet-{in_files}", 1)
+    with webhook(lambda _: 200) as (url, requests):
+        (tmp_path / "url").write_text(f"{url}/é\r\n", encoding="utf-8-sig")
+        (tmp_path / "headers").write_text("Authorization: Bearer hidden\r\n\r\nX-Team: ops", encoding="utf-16")
+        files = ["--url-file", tmp_path / "url", "--header-file", tmp_path / "headers"]
+        flags = files if in_files else [f"--url={url}/é", "--header", "Authorization: Bearer hidden"]
+        with subprocess.Popen(pager.command("forward", *flags)) as forwarding:
+            try:
+                until(lambda: requests)
+                arguments = Path(f"/proc/{forwarding.pid}/cmdline").read_text()
+            finally:
+                forwarding.kill()
+    assert "hidden" not in arguments and pager.name in arguments
+    assert (requests[0]["path"], requests[0]["headers"]["Authorization"]) == ("/hidden/%C3%A9", "Bearer hidden")
+
+
+def test_the_commands_wait_for_a_cluster_that_is_down_at_their_start(tmp_path):
+    with ringhold.start(actors=Plane, data_dir=tmp_path, timeout=120) as cluster:
+        command = Pager(cluster, "early", 1).command("follow", "--until-empty")
+        address = cluster.address
+    command[command.index("120s")] = "1s"
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as following:
+        try:
+            assert "trying again" in following.stderr.readline()
+            with ringhold.start(actors=Plane, data_dir=tmp_path, config={"node": {"listen": address}}, timeout=120):
+                assert "Late" in following.communicate(timeout=120)[0] and following.returncode == 0
+        finally:
+            following.kill()
 
 
 def test_wrong_arguments_are_refused_before_the_consumer_is_opened(nodes, tmp_path):

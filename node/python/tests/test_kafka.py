@@ -9,6 +9,7 @@ import json
 import subprocess
 import sys
 import time
+from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -379,8 +380,8 @@ def test_events_are_written_in_each_actors_order_despite_a_retry(airline, broker
     records = broker.read()
     assert len({event_id for event_id, _, _ in records}) == len(records) == 300
     for first, key in enumerate(keys):
-        expected = [{"_kind": "Late", "minutes": delay} for delay in range(first, 300, 3)]
-        assert [value for _, actor, value in records if actor == key] == expected
+        expected = [{"Late": {"minutes": delay}} for delay in range(first, 300, 3)]
+        assert [event["value"] for _, actor, event in records if actor == key] == expected
     assert unacknowledged(airline) == 0
 
 
@@ -392,7 +393,7 @@ def test_a_failed_delivery_leaves_the_events_unacknowledged(airline, broker, err
         publish(airline, broker, 1)
     assert (broker.read(), unacknowledged(airline)) == ([], 1)
     publish(airline, broker, 1)
-    assert ([value["minutes"] for _, _, value in broker.read()], unacknowledged(airline)) == ([5], 0)
+    assert ([event["value"]["Late"]["minutes"] for _, _, event in broker.read()], unacknowledged(airline)) == ([5], 0)
 
 
 def test_an_event_that_is_written_again_has_the_same_id(airline, broker, monkeypatch):
@@ -405,7 +406,10 @@ def test_an_event_that_is_written_again_has_the_same_id(airline, broker, monkeyp
         publish(airline, broker, 1)
     [event] = next(airline.events("plane", consumer=f"kafka-{broker.topic}", timeout=120))
     publish(airline, broker, 1)
-    assert broker.read() == [(event.id, "N1", {"_kind": "Late", "minutes": 5})] * 2
+    written = broker.read()
+    assert datetime.fromisoformat(written[0][2]["time"]) == event.time
+    as_json = {"id": str(event.id), "key": "N1", "time": written[0][2]["time"], "value": {"Late": {"minutes": 5}}}
+    assert written == [(event.id, "N1", as_json)] * 2
 
 
 def test_a_gap_is_logged_and_passed(airline, broker, caplog):

@@ -143,8 +143,9 @@ pub fn busy(globals: &Globals, type_name: Option<&str>, limit: u32, output: Outp
     connect::run(globals, async |admin| {
         let types = admin.actor_types().await?;
         let wanted = type_name.map(|name| find_type(&types, name)).transpose()?;
-        let found =
-            admin.busy_actors(Busy { type_id: wanted.map(|wanted| wanted.type_id), limit, all_nodes: true }).await?;
+        let found = admin
+            .busy_actors(Busy { type_id: wanted.map(|wanted| wanted.type_id), limit, all_nodes: true, tenant: None })
+            .await?;
         let names = type_names(&types);
         let mut keys = Vec::new();
         for (actor, tenant) in &found.actors {

@@ -73,7 +73,7 @@ pub fn run_or<T>(
     work: impl AsyncFnOnce(&Admin) -> Result<T, Failure>,
     not_connected: impl FnOnce(Error) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
+    start_logs(globals);
     let mut options = Options { admin: true, ..options(globals)? };
     adjust(&mut options);
     let (runtime, began) = (runtime()?, Instant::now());
@@ -94,6 +94,10 @@ pub fn run_or<T>(
     // Closing spares the node a timeout. A failure no longer matters to the command.
     let _ = runtime.block_on(async { timeout(CLOSE_TIMEOUT, client.close()).await });
     result
+}
+
+pub fn start_logs(globals: &Globals) {
+    logs::start(&Log { level: logs::level_of_client(globals.verbose), format: Format::Text });
 }
 
 /// Adjusts the options for sending messages to the actors of this tenant, or of the user's own.

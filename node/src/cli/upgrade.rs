@@ -1,10 +1,13 @@
 //! `node upgrade-check`: checks whether this binary can replace the one that a running node uses, and whether the nodes can
 //! restart one at a time.
 
+use std::collections::BTreeSet;
+
 use ringhold_actor::carry::differences;
 use ringhold_actor::former::advice;
 use ringhold_actor::registry::Registry;
-use ringhold_cluster::state::{Member, VERSION, VERSION_MIN};
+use ringhold_cluster::state::{Member, State, VERSION, VERSION_MIN};
+use ringhold_wire::tls::DEFAULT_TENANT;
 use ringhold_wire::wire::admin::{LEASE, STATE_VERSION, Status};
 use ringhold_wire::wire::{ActorType, Protocol, Refused, Welcome};
 use serde_json::{Value, json};
@@ -17,7 +20,7 @@ use crate::config::rule::span_ms;
 use crate::config::{Config, DeviceKind, Error, Source};
 use crate::exit::{self, Failure};
 use crate::node::preflight;
-use ringhold_node::admin::recorded_status;
+use ringhold_node::admin::{audit, recorded_status};
 use ringhold_node::membership::{LastView, StoppedMember};
 
 pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u8, Failure> {
@@ -30,8 +33,8 @@ pub fn check(globals: &Globals, registry: &Registry, output: Output) -> Result<u
     };
     let other_protocol = |error| match error {
         client::Error::Refused { refused: Refused::Version { node, .. }, .. } => {
-            let view = LastView::at(&config::values(globals)?.node.data_dir);
-            Ok(Findings { other_protocol: Some(node), ..compare_recorded(view, config.as_ref(), registry) })
+            let data_dir = config::values(globals)?.node.data_dir;
+            Ok(Findings { other_protocol: Some(node), ..compare_recorded(&data_dir, config.as_ref(), registry) })
         }
         error => Err(error.into()),
     };
@@ -52,7 +55,7 @@ struct Findings {
     replaced: Vec<String>,
     /// The types whose grade changes, each with its new grade.
     regraded: Vec<(String, &'static str)>,
-    warnings: Vec<&'static str>,
+    warnings: Vec<String>,
 }
 
 const TWO_NODES: &str = "the cluster has two nodes, and this one gets its first `committed` types. Its commits will wait while the \
@@ -69,7 +72,7 @@ impl Findings {
         }
         let had_committed = before.iter().any(|(_, was_committed)| *was_committed);
         if nodes == 2 && !had_committed && registry.types().iter().any(|of| config.commits(of, registry)) {
-            self.warnings.push(TWO_NODES);
+            self.warnings.push(TWO_NODES.into());
         }
     }
 
@@ -153,8 +156,8 @@ async fn compare(admin: &Admin, config: Option<&Config>, registry: &Registry) ->
 
 /// Compares this binary and its configuration with the cluster that a node has recorded in its data directory. The node cannot be
 /// asked whether a type has actors, so every unknown layout is a problem.
-fn compare_recorded(view: Option<LastView>, config: Option<&Config>, registry: &Registry) -> Findings {
-    let Some(StoppedMember { number, known, .. }) = view.map(LastView::into_member) else {
+fn compare_recorded(data_dir: &std::path::Path, config: Option<&Config>, registry: &Registry) -> Findings {
+    let Some(StoppedMember { number, known, .. }) = LastView::at(data_dir).map(LastView::into_member) else {
         let why = "cannot compare the actor types and devices: the data directory has no file `MEMBER`. Run this on the node's machine, \
                    with its configuration. Release 0.2.0 and earlier ones do not write that file";
         return Findings { problems: vec![why.into()], ..Findings::default() };
@@ -175,6 +178,25 @@ fn compare_recorded(view: Option<LastView>, config: Option<&Config>, registry: &
     let mut findings = Findings { problems, ..Findings::default() };
     findings.compare_grades(&grades, known.state.nodes.len(), config, registry);
     findings
+        .warnings
+        .extend(without_tenant(&known.state, &audit::last_lines(data_dir, true, usize::MAX).unwrap_or_default()));
+    findings
+}
+
+/// Warns of the certificates in these lines of the audit log that name a tenant, while the cluster has never had one.
+fn without_tenant(state: &State, issued: &[String]) -> BTreeSet<String> {
+    let warning = |line: &String| {
+        let line: Value = serde_json::from_str(line).ok()?;
+        let request = &line["what"]["Cluster"]["Certificate"];
+        let tenant = request["grant"]["tenant"].as_str().filter(|tenant| *tenant != DEFAULT_TENANT)?;
+        Some(format!(
+            "the certificate of {} names the tenant `{tenant}`, which does not exist, and will be refused. To keep its access to the \
+             present actors, issue another without --tenant",
+            request["name"]
+        ))
+    };
+    let had_tenants = !state.tenants().is_empty() || !state.removed_tenants().is_empty();
+    issued.iter().filter(|_| !had_tenants).filter_map(warning).collect()
 }
 
 /// The effect of starting this binary on one of the node's actor types.
@@ -325,6 +347,16 @@ mod tests {
         assert_eq!(compare(true, 2, &["counter"]), (json!([{"type": "counter", "to": "fast"}]), false));
         assert_eq!(compare(false, 2, &["counter"]), (json!([]), false));
         assert_eq!(compare(true, 2, &[]), (json!([]), false));
+    }
+
+    #[test]
+    fn a_certificate_of_a_tenant_that_does_not_exist_is_listed() {
+        let line = |tenant| json!({"what": {"Cluster": {"Certificate": {"name": "app", "grant": {"tenant": tenant}}}}});
+        let found = without_tenant(&State::default(), &["shop", "default", "shop"].map(|of| line(of).to_string()));
+        assert!(
+            found.len() == 1 && found.iter().all(|text| text.contains("\"app\" names the tenant `shop`")),
+            "{found:?}"
+        );
     }
 
     #[test]

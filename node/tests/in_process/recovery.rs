@@ -217,7 +217,7 @@ async fn an_actor_that_an_operator_finds_busy_and_stops_does_not_go_on_after_a_c
     add(&ours, 0..10).await;
     let request = async |request| ours.request(request, PATIENCE).await.unwrap();
     let type_id = busy::id(0).type_id;
-    let asked = Busy { type_id: None, limit: 2, all_nodes: true };
+    let asked = Busy { type_id: None, limit: 2, all_nodes: true, tenant: None };
     let Response::Busy(found) = request(Request::Busy(asked)).await else { panic!("another answer") };
     let mut keys: Vec<u64> = found.actors.iter().filter(|(a, _)| a.type_id == type_id).map(|(a, _)| a.key.0).collect();
     keys.sort_unstable();

@@ -11,7 +11,7 @@ use ringhold_actor::id::Key;
 use ringhold_actor::message::Reason;
 use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_wire::network::Network;
-use ringhold_wire::tls::{Authority, Role};
+use ringhold_wire::tls::{self, Authority, Role};
 use ringhold_wire::wire::{Owners, Refused};
 use tokio::time::{Instant, sleep};
 
@@ -83,6 +83,41 @@ impl Cluster {
 /// Returns a key whose shard number has this remainder modulo `nodes`.
 fn key(nodes: usize, remainder: usize) -> u64 {
     (0..).find(|key| shard_of(Key(*key)) % nodes == remainder).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_refuses_a_node_whose_certificate_another_node_knows_to_be_revoked() {
+    let mut cluster = Cluster::new(2);
+    let (options, on_second) = (cluster.options(), key(2, 1));
+    let connected = Client::connect(options.clone()).await.unwrap();
+    assert_eq!(connected.ask(on_second, Number(1)).await.unwrap(), Number(1));
+    let shown = tls::shown(&cluster.node(2).raw().await).unwrap();
+    let revoked = vec![tls::Facts::of(&shown).unwrap().serial_number().to_vec()];
+
+    // A node's word about itself changes nothing, so its operator can still reach it.
+    cluster.node(2).server.sessions().announce_revoked(revoked.clone());
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(connected.ask(on_second, Number(2)).await.unwrap(), Number(2));
+
+    cluster.node(1).server.sessions().announce_revoked(revoked);
+    until("the client has left the node", || cluster.node(2).server.sessions().is_empty()).await;
+    let addresses = vec![cluster.node(2).server.address().to_string()];
+    let why = Client::connect(Options { addresses, ..options }).await.err().unwrap();
+    assert!(why.to_string().contains("has revoked the certificate"), "{why}");
+
+    // Another program learns of the revocation from its welcome.
+    let later =
+        Client::connect(Options { network: Arc::new(cluster.network.clone()), ..cluster.options() }).await.unwrap();
+    for client in [&connected, &later] {
+        client.tell(on_second, Number(3)).await.unwrap();
+    }
+    sleep(Duration::from_secs(1)).await;
+    cluster.give(|_, _| 1, &[1]);
+    for client in [&connected, &later] {
+        client.flush().await.unwrap();
+    }
+    let taken = cluster.shared.taken.lock().clone();
+    assert!(taken.iter().filter(|(.., number)| *number == 3).map(|(node, ..)| *node).eq([1, 1]), "{taken:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -61,6 +61,8 @@ pub struct Filter {
     pub newest: Option<u64>,
     /// Only messages to actors of this type.
     pub to_type: Option<TypeId>,
+    /// Only messages to actors with one of these type ids, which also tell tenants apart.
+    pub to_ids: Option<BTreeSet<TypeId>>,
     pub reason: Option<Reason>,
 }
 
@@ -74,6 +76,7 @@ impl Filter {
     /// Returns whether a letter to this type and with this reason may match.
     pub fn takes_kind(&self, to_type: TypeId, reason: Reason) -> bool {
         self.to_type.is_none_or(|wanted| wanted.is_type_of(to_type))
+            && self.to_ids.as_ref().is_none_or(|ids| ids.contains(&to_type))
             && self.reason.is_none_or(|wanted| wanted == reason)
     }
 
@@ -83,7 +86,7 @@ impl Filter {
 
     /// Returns whether the filter selects only by number, so that no letter has to be read.
     fn takes_any(&self) -> bool {
-        self.to_type.is_none() && self.reason.is_none()
+        self.to_type.is_none() && self.to_ids.is_none() && self.reason.is_none()
     }
 }
 

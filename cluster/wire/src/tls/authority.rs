@@ -14,6 +14,7 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
+use super::principal::{DEFAULT_TENANT, ISSUED_URI};
 use super::token::Token;
 use super::{
     AUTHORITY_NAME, CLOCK_MIN_S, Error, Files, Identity, JOIN_NAME, NODE_NAME, Pair, Role, SigningRequest,
@@ -197,7 +198,10 @@ impl Authority {
         let mut params = params(&request.name, names, network)?;
         if let Some(grant) = &request.grant {
             check_tenant(&grant.tenant).map_err(Error::Request)?;
-            params.subject_alt_names.push(SanType::URI(grant.uri().try_into().expect("a tenant's name is ASCII")));
+            let issued = (grant.tenant != DEFAULT_TENANT).then(|| format!("{ISSUED_URI}{}", network.wall_us()));
+            for uri in [grant.uri()].into_iter().chain(issued) {
+                params.subject_alt_names.push(SanType::URI(uri.try_into().expect("a tenant's name is ASCII")));
+            }
         }
         if let Some(valid_s) = request.valid_s {
             let until_s = (network.wall_us() / 1_000_000).saturating_add(valid_s);

@@ -3,6 +3,9 @@
 //! A client's certificate names its role in one URI (SAN), `spiffe://<domain>/tenant/<name>/<role>`. The domain does not matter;
 //! the authority that signed the certificate does. A certificate without such a URI comes from an earlier release, or from an
 //! authority that uses URIs for other purposes: its role is `use`.
+//!
+//! Ringhold's certificates are valid from the year before their issue. So those of tenants name the time of their issue in a second
+//! URI, which tells the holders of a removed tenant from those of a later one with the same name.
 
 use std::fmt;
 use std::str::FromStr;
@@ -52,6 +55,8 @@ pub const DEFAULT_TENANT: &str = "default";
 /// The domain in the certificates that Ringhold issues.
 const DOMAIN: &str = "ringhold";
 const SCHEME: &str = "spiffe://";
+/// Precedes the time of a certificate's issue, in microseconds since the Unix epoch.
+pub(super) const ISSUED_URI: &str = "urn:ringhold:issued:";
 /// The longest name of a tenant, in bytes.
 pub const TENANT_BYTES_MAX: usize = 63;
 
@@ -114,6 +119,8 @@ pub struct Principal {
     pub is_unnamed: bool,
     /// The certificate's serial number, without leading zeros.
     pub serial: Vec<u8>,
+    /// When the certificate was issued, or else when its validity began, in microseconds since the Unix epoch.
+    pub issued_us: u64,
 }
 
 impl Principal {
@@ -124,15 +131,17 @@ impl Principal {
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Principal, String> {
         let broken = || "it cannot be read".to_string();
         let facts = Facts::of(certificate).ok_or_else(broken)?;
+        let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|_| broken())?;
+        let issued_us = parsed.valid_uri_names().find_map(|uri| uri.strip_prefix(ISSUED_URI)?.parse().ok());
+        let issued_us = issued_us.unwrap_or(facts.not_before_s * 1_000_000);
         let principal = |grant, is_unnamed| {
             let (subject, serial) = (facts.subject.clone(), facts.serial_number().to_vec());
-            Ok(Principal { subject, grant, is_unnamed, serial })
+            Ok(Principal { subject, grant, is_unnamed, serial, issued_us })
         };
         // Nodes take part in every decision of the cluster anyway.
         if bears(certificate, NODE_NAME) {
             return principal(Grant::new(Permission::Operate), false);
         }
-        let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|_| broken())?;
         let mut grants = Vec::new();
         for uri in parsed.valid_uri_names() {
             grants.extend(

@@ -77,7 +77,7 @@ pub enum Request {
     /// The version numbers of the node's actor types.
     TypeVersions,
     /// The [details](super::Detail) of a node's dead letters.
-    LetterDetails { node: NodeNumber, numbers: Vec<u64> },
+    LetterDetails { node: NodeNumber, numbers: Vec<u64>, tenant: Option<u8> },
     /// The schema with this hash. If the connected node lacks it and `node` is set, it asks a node that runs this layout. If none
     /// does, it asks `node`.
     Schema { node: Option<NodeNumber>, layout_hash: u64 },

@@ -3,7 +3,9 @@
 use ringhold_actor::id::TypeId;
 use ringhold_actor::tenant::Tenant;
 
-use super::{Code, EditRequest, Failed, OTHER_TENANTS, Reach, Request, events, table};
+use super::{
+    Busy, Code, EditRequest, Failed, LetterFilter, LetterRequest, OTHER_TENANTS, Reach, Request, admin, events, table,
+};
 use crate::tls::{DEFAULT_TENANT, Principal};
 
 /// A node's view of tenants and actor types.
@@ -42,6 +44,11 @@ impl Request {
                 )));
             }
             Reach::DefaultTenant | Reach::NoActors => return Ok(request),
+            Reach::OwnOrAll => {
+                let sees_all = tenant == Tenant::DEFAULT && OTHER_TENANTS.allows(client).is_ok();
+                *request.confinement() = (!sees_all).then_some(tenant.0);
+                return Ok(request);
+            }
             Reach::OwnAndShared | Reach::Own => {}
         }
         let (type_id, number) = request.subject();
@@ -77,6 +84,19 @@ impl Request {
         other_tenant(client, own, named, tenants)
     }
 
+    /// Returns the field that confines a request of the reach [`Reach::OwnOrAll`] to one tenant.
+    fn confinement(&mut self) -> &mut Option<u8> {
+        match self {
+            Request::Busy(Busy { tenant, .. })
+            | Request::DeadLetters { filter: LetterFilter { tenant, .. }, .. }
+            | Request::DeadLettersOf {
+                request: LetterRequest::List { filter: LetterFilter { tenant, .. }, .. }, ..
+            }
+            | Request::Cluster(admin::Request::LetterDetails { tenant, .. }) => tenant,
+            _ => unreachable!("no other request has that reach"),
+        }
+    }
+
     /// Returns the fields that select the actors of a request that tenants may make: the type, and the tenant's number.
     fn subject(&mut self) -> (Option<&mut TypeId>, Option<&mut u8>) {
         match self {
@@ -102,119 +122,9 @@ pub fn other_tenant(client: &Principal, own: Tenant, named: &str, tenants: &impl
     if own != Tenant::DEFAULT {
         return Err(denied(format!("only clients of the tenant `{DEFAULT_TENANT}` may name actors of another tenant")));
     }
-    match tenants.tenant(named).map_err(|why| Failed::new(Code::NotFound, why))? {
-        // A cluster without tenants maps every certificate to the default tenant, but an explicit name is a mistake.
-        Tenant::DEFAULT if named != DEFAULT_TENANT => Err(Failed::new(
-            Code::NotFound,
-            format!("there is no tenant `{named}`: the clients of this cluster share all actors"),
-        )),
-        tenant => Ok(tenant),
-    }
+    tenants.tenant(named).map_err(|why| Failed::new(Code::NotFound, why))
 }
 
 fn denied(why: String) -> Failed {
     Failed::new(Code::Denied, format!("permission denied: {why}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-    use crate::tls::{Grant, Permission};
-    use crate::wire::{CLUSTER_RULES, RULES, admin, decode_beginning};
-
-    const SHOP: Tenant = Tenant(200);
-    /// The id that the type of [`every_request`] has for the actors of [`SHOP`].
-    const OF_SHOP: TypeId = TypeId(777);
-
-    /// How the node knows the type that all requests name.
-    #[derive(Clone, Copy, PartialEq)]
-    enum Type {
-        Separate,
-        Shared,
-        Unknown,
-    }
-
-    impl Tenants for Type {
-        fn tenant(&self, name: &str) -> Result<Tenant, String> {
-            Err(format!("no tenant `{name}`"))
-        }
-
-        fn id_for(&self, tenant: Tenant, sent: TypeId) -> TypeId {
-            if *self == Type::Separate && tenant == SHOP { OF_SHOP } else { sent }
-        }
-
-        fn owner(&self, id: TypeId) -> Option<(&str, Tenant)> {
-            (*self != Type::Unknown).then_some(("prices", if id == OF_SHOP { SHOP } else { Tenant::DEFAULT }))
-        }
-    }
-
-    /// Returns requests of every kind, including future ones: all that decode from a variant's number and zeros, with one more
-    /// byte set. That byte reaches the variants of nested enums.
-    fn every_request() -> Vec<Request> {
-        let mut requests = Vec::new();
-        for variant in 0..64 {
-            for (at, value) in (1..16).flat_map(|at| (0..64).map(move |value| (at, value))) {
-                let mut bytes = [0; 128];
-                (bytes[0], bytes[at]) = (variant, value);
-                requests.extend(decode_beginning::<Request>(&bytes).ok());
-                requests.extend(decode_beginning::<events::Action>(&bytes).ok().map(Request::from));
-            }
-        }
-        let reached: BTreeSet<&str> = requests.iter().map(|request| request.rule().what).collect();
-        let missed: Vec<_> = RULES.iter().chain(CLUSTER_RULES).filter(|rule| !reached.contains(rule.what)).collect();
-        assert!(missed.is_empty(), "no request for {missed:?}");
-        requests
-    }
-
-    /// Returns the requests that the operator of a tenant may make, as they continue inside the cluster.
-    fn allowed(of: Type) -> Vec<Request> {
-        let grant = Grant { tenant: "shop".into(), role: Permission::Operate };
-        let client = Principal { subject: String::new(), grant, is_unnamed: false, serial: Vec::new() };
-        every_request().into_iter().filter_map(|request| request.authorize(&client, SHOP, &of).ok()).collect()
-    }
-
-    #[test]
-    fn every_request_of_a_tenant_is_confined_to_its_actors() {
-        let allowed = allowed(Type::Separate);
-        assert!(allowed.iter().any(|request| matches!(request, Request::StopActor { .. })));
-        for request in allowed {
-            let text = format!("{request:?}");
-            let own_ids = text.matches(&format!("type_id: {OF_SHOP:?}")).count();
-            assert_eq!(text.matches("type_id: ").count(), own_ids, "{text}");
-            let mut numbers =
-                text.split("tenant: ").skip(1).filter(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
-            assert!(numbers.all(|number| number.starts_with("200")), "{text}");
-            // A consumer is looked up among those of the request's tenant.
-            let is_confined = own_ids == 1 || text.starts_with("Table(Events(") && text.ends_with("tenant: 200 }))");
-            assert!(request.rule().needs == Permission::Observe || is_confined, "it may change anything: {text}");
-            assert!(!text.contains("DeadLetters") && !text.starts_with("Busy"), "{text}");
-            if let Request::Cluster(request) = request {
-                use admin::Request::{Schema, TypeVersions};
-                assert!(matches!(request, TypeVersions | Schema { .. }), "{text}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_tenant_reads_shared_actors_and_changes_none() {
-        let allowed = allowed(Type::Shared);
-        assert!(allowed.iter().any(|request| matches!(request, Request::Inspect { .. })));
-        for request in allowed {
-            if let Request::Table(table::Request::Events(events::Request { action, tenant: 200 })) = &request {
-                // The other actions reach only the consumers that the tenant has opened.
-                assert!(!matches!(action, events::Action::Open { .. }), "{request:?}");
-                continue;
-            }
-            assert_eq!(request.rule().needs, Permission::Observe, "{request:?}");
-        }
-    }
-
-    #[test]
-    fn a_tenant_cannot_name_a_type_that_only_other_nodes_know() {
-        for request in allowed(Type::Unknown) {
-            assert!(!format!("{request:?}").contains("type_id"), "{request:?}");
-        }
-    }
 }

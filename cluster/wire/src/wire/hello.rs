@@ -151,6 +151,9 @@ pub struct Welcome {
     pub types: Vec<String>,
     /// The types that have the grade `fast` on the node.
     pub fast_types: Vec<String>,
+    /// The serial numbers of the revoked certificates that may be those of nodes. Whenever the list changes, the node sends it again
+    /// on the control stream.
+    pub revoked: Vec<Vec<u8>>,
 }
 
 /// Which node owns which shard, as far as the answering node knows.

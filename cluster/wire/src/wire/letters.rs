@@ -19,6 +19,9 @@ pub struct LetterFilter {
     pub to_type: Option<TypeId>,
     /// [`Reason`] as a number.
     pub reason: Option<u8>,
+    /// Only the letters to the actors of the tenant with this number. For a listing, the client's node sets it.
+    #[doc(hidden)]
+    pub tenant: Option<u8>,
 }
 
 /// The dead letters that match a filter.

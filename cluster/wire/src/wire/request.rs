@@ -168,6 +168,9 @@ pub struct Busy {
     pub limit: u32,
     /// Whether to include the whole cluster, or only the node that receives the request.
     pub all_nodes: bool,
+    /// Only those of the tenant with this number. The client's node sets it.
+    #[doc(hidden)]
+    pub tenant: Option<u8>,
 }
 
 /// A [`Key`] as it is encoded on control streams.
@@ -229,7 +232,7 @@ pub enum Response {
 /// Whose actors a client reaches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenancy {
-    /// The client's tenant. In a cluster without tenants it is the default one, whatever the certificate names.
+    /// The client's tenant.
     pub own: String,
     /// The other tenants, for a client of the default one. No other client may name any.
     pub others: Vec<String>,

@@ -34,6 +34,8 @@ pub enum Reach {
     OwnAndShared,
     /// Every tenant, for its own actors. Shared actors belong to the default tenant.
     Own,
+    /// Like `Own`, but the default tenant's operators reach the actors of all tenants at once.
+    OwnOrAll,
     /// No client: only nodes send it to each other.
     Nodes,
 }
@@ -169,13 +171,13 @@ rules! {
         Request::Edit(EditRequest { step: EditStep::Check | EditStep::Stage { .. }, .. }) => Rule::edit("send rows to import", false),
         Request::Edit(EditRequest { step: EditStep::Import { .. }, .. }) => Rule::edit("import actors", true),
         Request::Edit(EditRequest { step: EditStep::Delete { .. }, .. }) => Rule::edit("delete actors by filter", true),
-        Request::Busy(_) => Rule::observe("list the busiest actors"),
+        Request::Busy(_) => Rule::observe("list the busiest actors").reaching(Reach::OwnOrAll),
         Request::Latencies => Rule::observe("read how long messages take on a node"),
         Request::Recent(recent::Request { query: recent::Query::History, .. }) => Rule::observe("read the metrics of the last hour"),
         Request::Recent(recent::Request { query: recent::Query::SlowAsks | recent::Query::Traces | recent::Query::Trace(_), .. })
             => Rule::observe("read slow asks and recent traces").reaching(Reach::Own),
         Request::Settle { .. } => Rule::observe("wait until no actor has anything left to do").reaching(Reach::NoActors),
-        Request::DeadLetters { .. } => Rule::observe("read dead letters"),
+        Request::DeadLetters { .. } => Rule::observe("read dead letters").reaching(Reach::OwnOrAll),
         Request::Failures(_) => Rule::observe("check for failed messages of the client and of its tenant's actors").reaching(Reach::Own),
         Request::Resend { .. } => Rule::part_of("send another node's dead letters again").reaching(Reach::Nodes),
         Request::RetryDeadLetters { .. } => Rule::operate("send dead letters again"),
@@ -286,6 +288,7 @@ mod tests {
                 Reach::NoActors => "yes",
                 Reach::OwnAndShared => "own and shared actors",
                 Reach::Own => "own actors",
+                Reach::OwnOrAll => "own actors; `default` needs `operate` to see those of others",
                 Reach::Nodes => "no client at all",
             };
             format!("| {} | `{}` | {audited} | {reach} |\n", rule.what, rule.needs).replace("  ", " ")
@@ -302,6 +305,7 @@ mod tests {
             grant: Grant::new(role),
             is_unnamed,
             serial: Vec::new(),
+            issued_us: 0,
         };
         let drain = Request::Cluster(admin::Request::Drain { node: 1, draining: true }).rule();
         assert_eq!(drain.allows(&of(Permission::Operate, false)), Ok(()));

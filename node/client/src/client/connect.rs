@@ -15,7 +15,7 @@ use ringhold_wire::wire::{
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::visited::Visited;
+use super::visited::{REVOKED, Visited};
 use super::{Error, Options};
 
 /// How long a node may take to answer a hello on an existing connection: longer than it waits to learn the shard
@@ -29,7 +29,7 @@ pub(super) struct Connected {
     pub address: String,
     pub welcome: Welcome,
     /// Kept open for as long as the session.
-    _control: (SendStream, RecvStream),
+    pub control: (SendStream, RecvStream),
     pub lane: (SendStream, RecvStream),
 }
 
@@ -94,7 +94,7 @@ pub(super) async fn connect_again(
     is_outdated: &(dyn Fn() -> bool + Sync),
 ) -> Result<Connected, ConnectFailure> {
     // Keep the old streams until the node has started the new session: closing them earlier would end the connection.
-    if let Some(Connected { connection, endpoint, address, _control, lane: _lane, .. }) = before {
+    if let Some(Connected { connection, endpoint, address, control: _control, lane: _lane, .. }) = before {
         let deadline = Instant::now() + options.connect_deadline.min(REUSE_TIMEOUT);
         match enter(options, deadline, lane, &address, endpoint, connection).await {
             Ok(connected) => return Ok(connected),
@@ -277,9 +277,15 @@ async fn enter(
     endpoint: Endpoint,
     connection: Connection,
 ) -> Result<Connected, Error> {
+    let visited = Visited::of(options);
+    if visited.is_revoked(&connection) {
+        connection.close(Close::Again.code(), b"");
+        // Like a node that is down: its shards may fail over, or it may get a new certificate.
+        return Err(Error::Unreachable { address: address.into(), detail: REVOKED.into() });
+    }
     let began = Instant::now();
     let greeted = timeout_at(deadline, greet(options, lane, &connection)).await;
-    let (control, welcome) = match greeted.map_err(|_| too_late(began, address))? {
+    let (control, mut welcome) = match greeted.map_err(|_| too_late(began, address))? {
         Ok((control, Greeting::Welcome(welcome))) => (control, welcome),
         Ok((_, Greeting::Refused(refused))) => {
             connection.close(Close::Done.code(), b"");
@@ -287,10 +293,11 @@ async fn enter(
         }
         Err(e) => return Err(not_open(options, address, &connection, &e)),
     };
-    Visited::of(options).enter(address, &welcome.home).inspect_err(|_| connection.close(Close::Done.code(), b""))?;
+    visited.enter(address, &welcome.home).inspect_err(|_| connection.close(Close::Done.code(), b""))?;
+    visited.learn_revoked(&connection, std::mem::take(&mut welcome.revoked));
     // The node may have stopped since its answer.
     let lane = open(&connection, StreamKind::Lane).await.map_err(|e| not_open(options, address, &connection, &e))?;
-    Ok(Connected { connection, endpoint, address: address.into(), welcome, _control: control, lane })
+    Ok(Connected { connection, endpoint, address: address.into(), welcome, control, lane })
 }
 
 fn too_late(began: Instant, address: &str) -> Error {

@@ -243,6 +243,12 @@ impl Error {
         }
     }
 
+    /// Returns whether a request that is safe to repeat may succeed later.
+    #[doc(hidden)]
+    pub fn is_transient(&self) -> bool {
+        !self.is_final() || self.code().is_retry_safe() || self.code() == Code::OutcomeUnknown
+    }
+
     /// Returns whether the node belongs to a cluster that `cluster recover` has replaced. The client keeps trying its other
     /// addresses.
     pub fn is_replaced_cluster(&self) -> bool {

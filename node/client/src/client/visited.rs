@@ -1,16 +1,27 @@
-//! The clusters that a client has connected to, so that it never returns to one that `cluster recover` has replaced.
+//! The nodes that a client must not use: those of a cluster that `cluster recover` has replaced, and those with a revoked certificate.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use quinn::Connection;
 use ringhold_wire::network::Network;
 use ringhold_wire::succession::{self, ClusterId};
+use ringhold_wire::tls::{self, Facts};
+use tokio::sync::watch;
 
 use super::{Error, Options};
 
-/// The newest cluster of each [family](succession) that a client has connected to. Clones share the record.
+pub(super) const REVOKED: &str = "the cluster has revoked the certificate of the node at that address";
+
+/// A client's knowledge of the clusters that it has connected to. Clones share the record.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Visited(Arc<Mutex<Vec<(ClusterId, String)>>>);
+pub(super) struct Visited {
+    /// The newest cluster of each [family](succession).
+    newest: Arc<Mutex<Vec<(ClusterId, String)>>>,
+    /// Serial numbers. None is ever removed, so that no node can undo a revocation.
+    revoked: watch::Sender<BTreeSet<Vec<u8>>>,
+}
 
 impl Visited {
     /// Returns the record that these options share with their clones, so that it also protects a client that is created to replace
@@ -33,7 +44,7 @@ impl Visited {
     /// If the client has used a related cluster, and this one did not replace it: it lacks writes that were acknowledged there.
     pub(super) fn enter(&self, address: &str, home: &str) -> Result<(), Error> {
         let Some(id) = succession::parse(home) else { return Ok(()) };
-        let mut visited = self.0.lock();
+        let mut visited = self.newest.lock();
         match visited.iter_mut().find(|(known, _)| succession::are_related(known, &id)) {
             None => visited.push((id, home.into())),
             Some((known, _)) if *known == id => {}
@@ -42,6 +53,30 @@ impl Visited {
         }
         Ok(())
     }
+
+    /// Records the revocations that the node of a connection has announced. Its own is left out: an impostor would not announce it,
+    /// and an operator must reach a single node to renew its certificate.
+    pub(super) fn learn_revoked(&self, from: &Connection, mut serials: Vec<Vec<u8>>) {
+        let own = serial(from);
+        serials.retain(|serial| *serial != own && !self.revoked.borrow().contains(serial));
+        if !serials.is_empty() {
+            self.revoked.send_modify(|revoked| revoked.extend(serials));
+        }
+    }
+
+    pub(super) fn is_revoked(&self, node: &Connection) -> bool {
+        self.revoked.borrow().contains(&serial(node))
+    }
+
+    pub(super) async fn until_revoked(&self, node: &Connection) {
+        let serial = serial(node);
+        let _ = self.revoked.subscribe().wait_for(|revoked| revoked.contains(&serial)).await;
+    }
+}
+
+/// Returns the serial number of a node's certificate.
+fn serial(node: &Connection) -> Vec<u8> {
+    tls::shown(node).and_then(|shown| Facts::of(&shown)).map(|facts| facts.serial_number().into()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -90,7 +90,7 @@ impl Drop for Audit {
 }
 
 /// Like [`Audit::last_lines`], for the log in a data directory.
-pub(super) fn last_lines(data_dir: &Path, issued_only: bool, limit: usize) -> io::Result<Vec<String>> {
+pub fn last_lines(data_dir: &Path, issued_only: bool, limit: usize) -> io::Result<Vec<String>> {
     let path = data_dir.join(if issued_only { ISSUED_FILE } else { FILE });
     let mut bytes_left = (limit as u64).saturating_mul(READ_BYTES_PER_LINE).min(FILE_BYTES_MAX);
     let mut lines = Vec::new();
@@ -322,7 +322,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let audit = Arc::new(Audit::open(directory.path()));
         let grant = Grant { tenant: "shop".into(), role: Permission::Operate };
-        let principal = Principal { subject: "alice".into(), grant, is_unnamed: false, serial: vec![0xab, 1] };
+        let principal =
+            Principal { subject: "alice".into(), grant, is_unnamed: false, serial: vec![0xab, 1], issued_us: 0 };
         let by = By::Client { principal: &principal, name: "x\n\u{9b}31m\"}", from: "10.0.0.1:5000".parse().unwrap() };
         let begin = |what: &str| Change::begin(Some(audit.clone()), 1_767_225_600_000_000, &by, json!({"Drain": what}));
         begin("a").end(Ok(()));

@@ -113,6 +113,15 @@ impl ClusterAdmin<'_> {
     }
 
     async fn certificate(&self, request: SigningRequest) -> Result<Response, Failed> {
+        if let Some(grant) = &request.grant
+            && self.0.state().tenant_number(&grant.tenant).is_err()
+        {
+            // Another node may have added the tenant just now.
+            let state = self.0.control().read(CHANGE_TIMEOUT).await.map_err(|why| control_failure(&why))?;
+            state
+                .tenant_number(&grant.tenant)
+                .map_err(|why| Failed::new(Code::NotFound, why).context("nothing was issued"))?;
+        }
         let ca = &self.0.options.identity.files.ca;
         let authority = std::fs::read_to_string(ca).map_err(|why| {
             Failed::new(Code::Storage, format!("cannot read the authority's certificate {}: {why}", ca.display()))

@@ -58,8 +58,8 @@ impl Admin {
             admin::Request::LetterDetails { node, .. } if node != cluster.number() => {
                 peers::ask_about_cluster(cluster, node, request).await
             }
-            admin::Request::LetterDetails { numbers, .. } => {
-                self.letters.details(numbers).await.map(admin::Response::LetterDetails)
+            admin::Request::LetterDetails { numbers, tenant, .. } => {
+                self.letters.details(numbers, tenant).await.map(admin::Response::LetterDetails)
             }
             admin::Request::Schema { node, layout_hash } => self.find_schema(node, layout_hash).await,
             admin::Request::StoredMessages(of) => self.stored_messages(of).await.map(admin::Response::StoredMessages),

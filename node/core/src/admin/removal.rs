@@ -1,7 +1,8 @@
 //! Removes a node without losing anything that the other nodes need.
 //!
 //! The steps, in order: wait until no other node retains a message for its devices, make sure that the authority's key stays in
-//! the cluster, let the leader move the node's vote (see [`ringhold_cluster::control`]), and delete the member.
+//! the cluster, let the node give up its credentials, let the leader move the node's vote (see [`ringhold_cluster::control`]), and
+//! delete the member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,7 @@ impl Admin {
             // This node is the one that is removed, and another has to fetch the key from here.
             KeyStays::With(other) => return self.ask_other(cluster, other, admin::Request::Remove { node }).await,
         }
+        cluster.announce_removal(&state, node).await;
         ClusterAdmin(cluster).answer(admin::Request::Remove { node }).await
     }
 }

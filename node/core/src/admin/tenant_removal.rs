@@ -77,7 +77,8 @@ impl Admin {
                 Err(_) => Failed::new(Code::OutcomeUnknown, format!("{why}. {}", quota_advice(name))),
             }));
         }
-        let removed = cluster.change(Command::RemoveTenant { number: tenant.number }).await;
+        let now_us = self.router.network.wall_us();
+        let removed = cluster.change(Command::RemoveTenantAt { number: tenant.number, now_us }).await;
         limited.tenant = None;
         removed.map_err(|failed| {
             Failed::new(

@@ -191,6 +191,11 @@ impl Cluster {
                 Some(_) => Ok(Reply::Issued(self.issue_for(&from, wanted))),
                 None => Err("the node is starting".into()),
             },
+            Message::PrepareToLeave => {
+                self.control.get().ok_or("the node is starting")?;
+                self.prepare_to_leave().await;
+                Ok(Reply::Present)
+            }
             Message::Heard => Ok(Reply::Heard(self.leads().then(|| self.heard_here().into_iter().collect()))),
             Message::Join(join) => Ok(Reply::Joined(self.let_join(&from, *join).await)),
             Message::Program { cluster_name } => {

@@ -247,7 +247,7 @@ impl Cluster {
     }
 
     /// Asks all other members in parallel whether they have the key.
-    async fn holders(&self) -> Holders {
+    pub(super) async fn holders(&self) -> Holders {
         let (state, own) = (self.state(), self.number());
         let others = state.nodes.iter().filter(|(number, _)| **number != own);
         let mut asked = JoinSet::new();
@@ -279,9 +279,9 @@ fn not_issued(error: tls::Error) -> Failed {
 }
 
 /// The other members that have, or may have, the authority's key.
-struct Holders {
+pub(super) struct Holders {
     /// The members that have the key.
-    has_it: Vec<Member>,
+    pub has_it: Vec<Member>,
     /// Names and addresses of the members that did not answer.
     silent: Vec<String>,
 }

@@ -8,6 +8,7 @@ mod answers;
 mod calls;
 pub mod chain;
 pub(crate) mod clocks;
+mod credentials;
 pub mod deploy;
 mod disk_probe;
 pub mod fence;
@@ -78,6 +79,8 @@ pub struct Options {
     /// Addresses of nodes to join.
     pub join: Vec<String>,
     pub identity: Identity,
+    /// Whether the certificates are the cluster's own, in the data directory, as opposed to those of `[tls]`.
+    pub owns_certificates: bool,
     pub network: Arc<dyn Network>,
     pub log: Arc<RaftLog>,
     /// Runs the jobs that block on the Raft log's disk.

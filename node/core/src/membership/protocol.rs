@@ -47,6 +47,8 @@ pub enum Message {
     Deploy(DeployRequest),
     /// Lists the sender's full quotas. The reply is [`Reply::Present`].
     FullQuotas(Vec<FullQuota>),
+    /// Announces that the receiver is about to be removed. The reply is [`Reply::Present`].
+    PrepareToLeave,
 }
 
 /// A coordinator's request to a node that takes part in a snapshot: see `snapshot/`. `id` identifies the attempt.

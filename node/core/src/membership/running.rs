@@ -163,8 +163,12 @@ impl Cluster {
                 // The client that requested the revocation may itself use that certificate, and should still get its
                 // response.
                 sleep(REVOKED_GRACE).await;
-                self.peers.end_revoked();
                 end_sessions(&state);
+                // So should a node that has requested its own removal.
+                if before.nodes.keys().any(|node| state.was_removed(*node)) {
+                    sleep(LEFT_OUT_INTERVAL).await;
+                }
+                self.peers.end_revoked();
             }
             before = state;
             seen = self.changed(seen).await;

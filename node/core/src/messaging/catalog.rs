@@ -1,5 +1,6 @@
 //! A node's actor types, as the clients of each tenant name them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringhold_actor::id::TypeId;
@@ -7,7 +8,7 @@ use ringhold_actor::registry::Registry;
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state;
 use ringhold_kernels::link::TypeFigures;
-use ringhold_wire::tls::DEFAULT_TENANT;
+use ringhold_wire::tls::{DEFAULT_TENANT, Principal};
 use ringhold_wire::wire::{ActorType, Tenancy, Tenants, TypeLayout};
 
 use super::former::FormerTypes;
@@ -29,12 +30,12 @@ impl Catalog {
         Catalog { registry, shared, cluster: Some(cluster) }
     }
 
-    /// Looks up a tenant by the name in a client's certificate.
+    /// Looks up the tenant that a client's certificate belongs to.
     ///
     /// # Errors
-    /// There is no such tenant.
-    pub fn tenant(&self, name: &str) -> Result<Tenant, String> {
-        self.cluster.as_ref().map_or(Ok(Tenant::DEFAULT), |cluster| cluster.state().tenant_number(name).map(Tenant))
+    /// That tenant does not exist.
+    pub fn tenant_of_client(&self, client: &Principal) -> Result<Tenant, String> {
+        self.cluster.as_ref().map_or(Ok(Tenant::DEFAULT), |cluster| cluster.state().tenant_of(client).map(Tenant))
     }
 
     /// Returns the names of the types that have the grade `fast`.
@@ -75,6 +76,15 @@ impl Catalog {
         }
     }
 
+    /// Returns the type ids of a tenant's actors, or `None` if the cluster has never had another tenant. The id of a type that the
+    /// node lacks reveals no tenant.
+    pub fn own_ids(&self, tenant: Tenant) -> Option<BTreeSet<TypeId>> {
+        let state = self.cluster.as_ref()?.state();
+        let is_separate = |of: &TypeId| tenant == Tenant::DEFAULT || !self.shared.contains(of);
+        let ids = self.registry.types().iter().map(|of| of.type_id).filter(is_separate).map(|of| of.of_tenant(tenant));
+        (state.tenants().len() + state.removed_tenants().len() > 0).then(|| ids.collect())
+    }
+
     /// Returns a function that maps the type ids that a tenant's clients send to the ids used inside the cluster.
     pub fn ids_for(&self, tenant: Tenant) -> impl Fn(TypeId) -> TypeId + use<> {
         let Catalog { registry, shared, .. } = self;
@@ -105,7 +115,7 @@ impl Catalog {
 
 impl Tenants for Catalog {
     fn tenant(&self, name: &str) -> Result<Tenant, String> {
-        Catalog::tenant(self, name)
+        self.cluster.as_ref().map_or(Ok(Tenant::DEFAULT), |cluster| cluster.state().tenant_number(name).map(Tenant))
     }
 
     fn id_for(&self, tenant: Tenant, sent: TypeId) -> TypeId {

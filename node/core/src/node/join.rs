@@ -98,6 +98,7 @@ pub(super) fn member(
         lease: config.node.lease,
         shards: SHARDS as u32,
         data_dir: storage.folder.as_ref().map(|folder| folder.path().into()),
+        owns_certificates: config.tls.certificate_file.is_none() && storage.identity.is_followed(),
         held: storage
             .checkpoints
             .clone()
@@ -141,6 +142,7 @@ pub(super) async fn join_cluster(
     let numbers = cluster.start(address(config, listens), listens.port(), waits_for).await?;
     // The clocks must agree before any device creates a timestamp.
     cluster.agree_on_time(waits_for).await?;
+    cluster.record_certificates().await;
     for device in cluster.devices_lost()? {
         tracing::warn!(device, "this device's actors now belong to another device: it starts empty");
         if let Some(store) = &storage.checkpoints {
@@ -167,7 +169,6 @@ pub(super) async fn join_cluster(
 
 /// Spawns the tasks that keep the node in its cluster.
 pub(super) fn spawn_membership_tasks(
-    config: &Config,
     storage: &Storage,
     cluster: &Arc<Cluster>,
     sessions: &Arc<Sessions>,
@@ -178,13 +179,16 @@ pub(super) fn spawn_membership_tasks(
         tasks.spawn("stores the node's view of its cluster", cluster.clone().keep_view());
     }
     tasks.spawn("compares the clocks of the nodes", cluster.clone().follow_clocks());
-    if config.tls.certificate_file.is_none() && storage.identity.is_followed() {
+    if cluster.options.owns_certificates {
         tasks.spawn("renews the node's certificate", cluster.clone().renew_certificate());
+        tasks.spawn("records the node's certificates", cluster.clone().keep_certificates_recorded());
     }
+    sessions.announce_revoked(cluster.state().revoked_nodes());
     tasks.spawn("closes the sessions of clients that may no longer have them", {
         let sessions = sessions.clone();
         cluster.clone().end_changed(move |state| {
-            sessions.end_changed(|serial| state.has_revoked(serial), |name| state.tenant_number(name))
+            sessions.announce_revoked(state.revoked_nodes());
+            sessions.end_changed(|serial| state.has_revoked(serial), |client| state.tenant_of(client))
         })
     });
 }

@@ -104,7 +104,7 @@ impl Node {
             let tasks = Arc::new(CriticalTasks::default());
             let numbers = join_cluster(config, &storage, &cluster, &server, &reporter, gone).await?;
             // From here on the other nodes know that this one is available, however long its devices take.
-            spawn_membership_tasks(config, &storage, &cluster, server.sessions(), &tasks);
+            spawn_membership_tasks(&storage, &cluster, server.sessions(), &tasks);
             record_program(&cluster, &registry, &reporter).await?;
             if is_deployed {
                 let (registry, store) = (registry.clone(), storage.checkpoints.clone());

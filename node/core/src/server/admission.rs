@@ -21,11 +21,13 @@ pub(super) fn principal(connection: &Connection) -> Result<Principal, Refused> {
 
 /// Returns the client's tenant. If the hello names another one, the session has the rights of an ordinary client of that tenant.
 fn enter_tenant(hello: &Hello, principal: &mut Principal, catalog: &Catalog) -> Result<Tenant, String> {
-    let own = catalog.tenant(&principal.grant.tenant)?;
+    let own = catalog.tenant_of_client(principal)?;
     let Some(named) = &hello.tenant else { return Ok(own) };
     tls::check_tenant(named)?;
     let tenant = wire::other_tenant(principal, own, named, catalog).map_err(|refused| refused.text)?;
     principal.grant = Grant { tenant: named.into(), role: Permission::Use };
+    // An operator reaches the tenant that has the name now, however old the certificate is.
+    principal.issued_us = u64::MAX;
     Ok(tenant)
 }
 
@@ -121,6 +123,7 @@ pub(super) fn admit_client(
         unknown_types,
         fast_types: shared.services().catalog.fast_types(),
         types: about.types.into_iter().map(|t| t.name).collect(),
+        revoked: Vec::new(),
     };
     Ok((welcome, arrival, tenant.unwrap_or_default()))
 }

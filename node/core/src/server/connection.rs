@@ -1,5 +1,6 @@
 //! Serves one connection, from its handshake until it closes.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,6 +15,7 @@ use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::tls::Principal;
 use ringhold_wire::transport::{self, Lost};
 use ringhold_wire::wire::{self, Close, Greeting, Hello, Refused, Resumed, StreamKind, Welcome};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -272,7 +274,7 @@ fn begin_session(
     }
     // A revocation or a change of tenant since the admission closed only the sessions that existed at that time.
     let principal = session.principal();
-    if ingress.is_revoked(&principal.serial) || catalog.tenant(&principal.grant.tenant) != Ok(session.tenant()) {
+    if ingress.is_revoked(&principal.serial) || catalog.tenant_of_client(principal) != Ok(session.tenant()) {
         session.dismiss(Fault::new(Close::Again, crate::messaging::session::RIGHTS_CHANGED));
     }
     // Again, for a device that has started here meanwhile and knows the client's earlier connection.
@@ -297,16 +299,20 @@ fn end(connection: &Connection, fault: Option<Fault>) {
 /// Serves a session from its welcome to its end. Returns the hello of the next session on the connection, if one ended it.
 async fn serve(
     connection: &Connection,
-    welcome: Welcome,
+    mut welcome: Welcome,
     // Kept open for as long as the session: the client treats its end as the end of the session.
     (mut send, _control): (SendStream, RecvStream),
     streams: &mut JoinSet<Result<Option<Greeted>, Option<Fault>>>,
     session: &Arc<Session>,
     shared: &Arc<Shared>,
 ) -> Result<Greeted, Option<Fault>> {
-    wire::send(&mut send, &Greeting::Welcome(welcome.clone())).await.map_err(|_| None)?;
+    let mut revoked = shared.sessions.revoked_nodes.subscribe();
+    welcome.revoked = revoked.borrow_and_update().clone();
+    let payload_bytes_max = welcome.payload_bytes_max;
+    wire::send(&mut send, &Greeting::Welcome(welcome)).await.map_err(|_| None)?;
     let gone = silence(connection);
-    tokio::pin!(gone);
+    let announcing = announce(&mut send, revoked);
+    tokio::pin!(gone, announcing);
     loop {
         tokio::select! {
             biased;
@@ -318,6 +324,7 @@ async fn serve(
                 connection.close(Close::Stopping.code(), STOPPING);
                 return Err(None);
             }
+            never = &mut announcing => match never {},
             why = session.dismissed() => return Err(Some(why)),
             Some(ended) = streams.join_next(), if !streams.is_empty() => match ended {
                 Ok(served) => {
@@ -337,11 +344,22 @@ async fn serve(
             },
             accepted = connection.accept_bi() => {
                 let (send, recv) = accepted.map_err(|_| None)?;
-                let stream = stream(send, recv, session.clone(), shared.clone(), welcome.payload_bytes_max);
+                let stream = stream(send, recv, session.clone(), shared.clone(), payload_bytes_max);
                 streams.spawn(stream);
             }
         }
     }
+}
+
+/// Sends [`Welcome::revoked`] again whenever it changes.
+async fn announce(control: &mut SendStream, mut revoked: watch::Receiver<Vec<Vec<u8>>>) -> Infallible {
+    while revoked.changed().await.is_ok() {
+        let serials = revoked.borrow_and_update().clone();
+        if wire::send(control, &serials).await.is_err() {
+            break;
+        }
+    }
+    std::future::pending().await
 }
 
 async fn stream(

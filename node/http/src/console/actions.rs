@@ -275,7 +275,7 @@ async fn quota(console: &Console, name: &str, limits: [&str; 3]) -> Result<Previ
     let tenants = tenants(console).await?;
     let there = tenants.iter().find(|tenant| tenant.name == name);
     let title = format!("{} the tenant {name}", if there.is_some() { "Change" } else { "Add" });
-    let mut effects = Vec::from_iter(there.is_none().then(|| report::effect_of_adding(name, tenants.is_empty())));
+    let mut effects = Vec::from_iter(there.is_none().then(|| report::effect_of_adding(name)));
     let (now, mut flags, mut changes) = (there.map(|tenant| tenant.quota).unwrap_or_default(), Vec::new(), [None; 3]);
     let kinds = [
         ("actors", "actors", now.actors),
@@ -341,11 +341,7 @@ async fn certificate(
     let flags =
         [format!("--role={role}"), format!("--tenant={tenant}"), format!("--name={name}"), format!("--out={path}")];
     preview.arguments.extend(flags);
-    let tenancy = console.nodes.any(|admin| async move { admin.tenancy().await }).await?;
-    if let Err(why) = check_other_tenant(&tenancy, tenant) {
-        let outcome = if tenancy.others.is_empty() { "reaches the actors of `default`" } else { "is refused" };
-        preview.warnings.push(format!("{why}\nuntil you add the tenant, the certificate {outcome}"));
-    }
+    check_other_tenant(&console.nodes.any(|admin| async move { admin.tenancy().await }).await?, tenant)?;
     Ok(Preview { token: Some(token), ..preview })
 }
 

@@ -63,7 +63,7 @@ pub async fn types(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
 }
 
 pub async fn busy(nodes: &Arc<Nodes>) -> Answer {
-    const WHICH: Busy = Busy { type_id: None, limit: BUSY_SHOWN, all_nodes: false };
+    const WHICH: Busy = Busy { type_id: None, limit: BUSY_SHOWN, all_nodes: false, tenant: None };
     let (types, busy) =
         tokio::join!(types_of_any(nodes), nodes.each(|admin| async move { admin.busy_actors(WHICH).await }));
     let (busy, types) = (busy.at_least_one()?, types?);

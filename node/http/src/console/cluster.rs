@@ -11,7 +11,7 @@ use ringhold_client::client::text::{counted, explain, number};
 use ringhold_client::client::{Code, Error};
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::time::utc;
-use ringhold_wire::tls::{DEFAULT_TENANT, Permission, Principal};
+use ringhold_wire::tls::{Permission, Principal};
 use ringhold_wire::wire::Severity;
 use ringhold_wire::wire::admin::LEASE;
 use serde_json::{Value, json};
@@ -87,8 +87,7 @@ pub async fn overview(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
         "agreed": cluster.agreed,
         "why_not": cluster.why_not,
         "lease": report::setting(cluster, LEASE),
-        // A cluster without tenants takes every client for one of the default tenant.
-        "you": {"role": grant.role, "tenant": if limited.is_some() { grant.tenant.as_str() } else { DEFAULT_TENANT }},
+        "you": {"role": grant.role, "tenant": grant.tenant},
         "holder": subject,
         "other_tenants": other_tenants.unwrap_or_default(),
         "limited": limited,

@@ -24,7 +24,9 @@ pub fn drain(globals: &Globals, which: &str, draining: bool, output: Output) -> 
 pub fn remove(globals: &Globals, which: &[String], loses: bool, yes: bool, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {
         let status = admin.status().await?;
-        let found: Vec<&Node> = which.iter().map(|which| find_node(&status, which)).collect::<Result<_, _>>()?;
+        let mut found: Vec<&Node> = which.iter().map(|which| find_node(&status, which)).collect::<Result<_, _>>()?;
+        // Removing the node that answers ends the connection, and probably revokes the command's certificate.
+        found.sort_by_key(|node| node.number == status.asked);
         let owning: Vec<&Node> = found.iter().copied().filter(|node| node.shards > 0).collect();
         for owner in &owning {
             if !loses {
@@ -43,7 +45,9 @@ pub fn remove(globals: &Globals, which: &[String], loses: bool, yes: bool, outpu
         if !yes {
             let each = found.iter().map(|node| format!("node {} (`{}` at {})", node.number, node.name, node.address));
             let mut what = format!("the cluster would lose {}", each.collect::<Vec<_>>().join(", "));
-            what += &format!("\n{left}");
+            what += &format!(
+                "\n{left}\nThe certificates in a removed node's data directory are revoked, also for programs that use copies"
+            );
             if !owning.is_empty() {
                 what += &format!(
                     "\nThe state of the actors of {} is permanently lost, except for outdated replicas",
@@ -67,8 +71,7 @@ pub fn remove(globals: &Globals, which: &[String], loses: bool, yes: bool, outpu
             let each: Vec<String> = gone.iter().map(NodeNumber::to_string).collect();
             let mut text = format!(
                 "removed: node {}. Stop it if it still runs, and do not start it with its data directory again\n{}\n\
-                 The certificates in that directory are still valid for clients: pass `ringhold cluster revoke` their files, or their \
-                 serial numbers from the audit log of the node that let it join\n",
+                 The certificates that it has reported from that directory are revoked: see `ringhold cluster revoked`\n",
                 each.join(", "),
                 left
             );

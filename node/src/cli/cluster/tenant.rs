@@ -51,7 +51,7 @@ pub fn tenant(globals: &Globals, options: &Options, output: Output) -> Result<u8
         if let Some(name) = &options.name {
             let there = tenants.iter().find(|tenant| tenant.name == *name);
             if there.is_none() && !options.yes {
-                output.confirm(&effect_of_adding(name, tenants.is_empty()), "Add it?")?;
+                output.confirm(&effect_of_adding(name), "Add it?")?;
             }
             let quota = with_limits(
                 there.map(|tenant| tenant.quota).unwrap_or_default(),

@@ -37,6 +37,7 @@ pub(super) enum Command {
     /// Post a consumer's events to a webhook and acknowledge them, until SIGTERM or SIGINT
     ///
     /// It creates the consumer if necessary, and stops its running instance. A request is repeated until its status is 2xx.
+    /// The status 410 ends the command.
     Forward {
         #[command(flatten)]
         running: Running,

@@ -28,7 +28,7 @@ pub struct Options {
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7481", value_parser = listen)]
     listen: Listen,
 
-    /// Require a bearer token for each request, and act with that token's tenant and role
+    /// Require a bearer token for each request, and act with that token's tenant and role. Without it, only this user is served
     #[arg(long)]
     login: bool,
 
@@ -109,12 +109,13 @@ pub fn run(options: &Options, globals: &Globals, registry: Registry, output: Out
         };
         let (address, url) = (gateway.address(), gateway.url());
         output.result(json!({"listening": address.to_string(), "url": url}), || {
-            let token = if login { "-H \"Authorization: Bearer $TOKEN\" " } else { "" };
+            let token = if login { "-H @FILE " } else { "" };
             let (socket, console) = match &address {
                 Listen::Tcp(_) => (String::new(), format!("The console is at {url}/\n")),
                 Listen::Unix(path) => (format!("--unix-socket {path:?} "), String::new()),
             };
-            format!("listening at {address}; Ctrl-C stops it. Try: curl {token}{socket}{url}/actors\n{console}")
+            let file = if login { ", where FILE contains `Authorization: Bearer TOKEN`" } else { "" };
+            format!("listening at {address}; Ctrl-C stops it. Try: curl {token}{socket}{url}/actors{file}\n{console}")
         });
         tokio::select! {
             never = gateway.serve() => match never {},

@@ -12,6 +12,7 @@ fn a_node_without_the_authoritys_key_has_certificates_issued_and_changes_are_aud
 
     let shop = place.folder("shop");
     let shop = shop.to_str().unwrap();
+    a.json(&["cluster", "tenant", "shop", "--yes"]);
     let issued = b.json(&["cluster", "certificate", "--role", "use", "--tenant", "shop", "--out", shop]);
     let serial = issued["serial"].as_str().unwrap();
     let as_shop = |args: &[&str]| a.run(&[args, &["--tls", shop]].concat());
@@ -81,14 +82,18 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
     let b = place.join("b", &a);
     let client = |tenant: &str, role: &str| {
         let tls = place.folder(&format!("{tenant}-{role}")).to_str().unwrap().to_string();
-        a.json(&["cluster", "certificate", "--role", role, "--tenant", tenant, "--out", &tls]);
+        let issue = ["cluster", "certificate", "--role", role, "--tenant", tenant, "--out", &tls];
+        if tenant != "default" {
+            assert!(b.fails(&issue).contains(&format!("the cluster has no tenant `{tenant}`")));
+        }
+        a.json(&[&issue[..], &["--authority", a.folder.join("tls").to_str().unwrap()]].concat());
         Tenant { node: &a, tls }
     };
     let (shop, bank, all) = (client("shop", "operate"), client("bank", "use"), client("default", "use"));
-    // A cluster that has no tenants treats all clients alike.
-    assert_eq!((all.add(7, 5), shop.add(7, 1)), (Ok(5), Ok(6)));
+    assert!(shop.add(7, 1).unwrap_err().contains("the cluster has no tenant `shop`"));
+    assert_eq!(all.add(7, 6), Ok(6));
     let asks = a.fails(&["cluster", "tenant", "shop"]);
-    assert!(asks.contains("clients of tenants that are not added are refused") && asks.contains("--yes"), "{asks}");
+    assert!(asks.contains("its clients get separate actors") && asks.contains("--yes"), "{asks}");
 
     a.json(&["cluster", "tenant", "shop", "--yes"]);
     testkit::until("the tenant's clients have their own", || (shop.add(8, 2) == Ok(2)).then_some(()));
@@ -126,6 +131,7 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
         let busy = a.json(&["actor", "busy"]);
         busy["actors"].as_array()?.iter().find(|actor| actor["type"] == "rod" && actor["tenant"] == "shop").map(|_| ())
     });
+    assert!(shop.run(&["actor", "busy"]).1.contains("rod") && !all.run(&["actor", "busy"]).1.contains("rod"));
     let stops = ["actor", "stop", "rod", "name:run", "--yes", "--tenant"];
     let error = a.fails(&[&stops[..], &["shops"]].concat());
     assert!(error.contains("the cluster has no tenant `shops`"), "{error}");
@@ -134,6 +140,15 @@ fn tenants_have_actors_of_their_own_and_no_more_than_they_may() {
     assert!(code != 0 && stderr.contains("only clients of the tenant `default` may name"), "{stderr}");
     assert_eq!(a.json(&[&stops[..], &["shop"]].concat())["not_run"], 1);
     assert_eq!(a.json(&["actor", "inspect", "rod", "run", "--tenant", "shop"])["type"], "rod");
+
+    // The message that was not run is a dead letter, which only its tenant and operators read, through any node.
+    let letters = |node: &Node, tls: &str| node.json(&["deadletter", "list", "--tls", tls])["matching"].as_u64();
+    testkit::until("the letter", || (a.json(&["deadletter", "list"])["matching"] == 1).then_some(()));
+    for node in [&a, &b] {
+        assert_eq!((letters(node, &shop.tls), letters(node, &all.tls)), (Some(1), Some(0)));
+    }
+    let number = a.json(&["deadletter", "list"])["letters"][0]["number"].to_string();
+    assert!(all.run(&["deadletter", "show", &number]).2.contains("no dead letter"));
     let actor = serde_json::json!({"type": "rod", "key": "name:run", "tenant": "shop"});
     audited(&a, |lines| lines.iter().find(|line| line["actor"] == actor && line["outcome"] == "done").map(|_| ()));
 
@@ -201,12 +216,13 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
     let b = place.join("b", &a);
     let tls = place.folder("shop");
     let shop = Tenant { node: &a, tls: tls.to_str().unwrap().into() };
-    a.json(&["cluster", "certificate", "--role", "operate", "--tenant", "shop", "--out", &shop.tls]);
+    let issue = ["cluster", "certificate", "--role", "operate", "--tenant", "shop", "--out", &shop.tls];
     a.json(&["actor", "ask", "counter", "7", r#"{"Add": {"amount": 5}}"#]);
     let remove = ["cluster", "tenant", "shop", "--remove", "--yes"];
     assert!(a.fails(&remove).contains("the cluster has no tenant `shop`"));
     assert!(a.fails(&["cluster", "tenant", "default", "--remove", "--yes"]).contains("cannot be removed"));
     a.json(&["cluster", "tenant", "shop", "--yes"]);
+    a.json(&issue);
     assert_eq!(shop.add(7, 2), Ok(2));
     assert!(a.fails(&remove[..4]).contains("--yes"));
     assert!(shop.run(&remove).2.contains("only clients of the tenant `default` may remove a tenant"));
@@ -251,6 +267,9 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
     audited(&b, |lines| lines.iter().filter(is_removal).find(|line| line["outcome"] == "done").map(|_| ()));
 
     a.json(&["cluster", "tenant", "shop", "--yes"]);
+    assert!(shop.add(7, 1).unwrap_err().contains("issued for an earlier tenant `shop`"));
+    a.json(&issue);
+    a.json(&["events", "create", "counter", "--consumer", "of-an-older-operator", "--tenant", "shop"]);
     assert_eq!(shop.add(7, 1), Ok(1), "a tenant of the same name is a new one");
     a.json(&["actor", "delete", "counter", "7", "--tenant", "shop", "--yes"]);
 

@@ -86,8 +86,27 @@ fn the_authoritys_key_stays_when_the_node_that_has_it_goes() {
     let key = |node: &Node| std::fs::metadata(node.folder.join("tls/ca.key")).ok();
     let holder = [&b, &c].into_iter().find_map(key).expect("another has the key");
     assert_eq!(std::os::unix::fs::PermissionsExt::mode(&holder.permissions()) & 0o777, 0o600);
+    assert!(!place.folder("a").join("tls/ca.key").exists(), "the removed machine could still issue certificates");
     let d = place.join("d", &c);
     d.json(&["cluster", "status"]);
+}
+
+#[test]
+fn a_removal_revokes_the_certificates_of_a_dead_machine() {
+    let place = Place::new();
+    let a = place.start("a", &[]);
+    let b = place.join("b", &a);
+    let tls = b.folder.join("tls");
+    let as_b = || a.run(&["cluster", "status", "--tls", tls.to_str().unwrap()]);
+    assert_eq!(as_b().0, 0);
+    b.kill();
+    remove(&a, "b");
+    let (code, _, stderr) = as_b();
+    assert!(code != 0 && stderr.contains("was revoked"), "{stderr}");
+    let enrolment = issued(&a, |issued| issued["operator"].is_string());
+    let revoked = a.json(&["cluster", "revoked"])["revoked"].as_array().unwrap().clone();
+    let is_revoked = |role: &str| revoked.iter().any(|one| one["serial"] == enrolment[role]);
+    assert!(revoked.len() == 3 && ["node", "operator", "client"].into_iter().all(is_revoked), "{revoked:?}");
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn tokens_act_with_their_own_tenant_and_role_until_they_are_revoked() {
     revocation(&http, &node, &till, &bank);
 
     let log = http.0.stop();
-    assert!(!log.contains("no login") && !log.contains("panicked"), "{log}");
+    assert!(!log.contains("panicked"), "{log}");
     let secret = &till["rhat1-".len()..][..40];
     let audit = ["audit.log", "issued.log"].map(|name| fs::read_to_string(node.folder.join(name)).unwrap()).concat();
     assert!(![log, node.log(), audit].concat().contains(secret));

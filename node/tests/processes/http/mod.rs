@@ -137,6 +137,25 @@ fn a_node_is_used_over_http() {
     feed.event("progress");
     let log = http.0.stop();
     assert!(!log.contains("broken off") && !log.contains("panicked"), "{log}");
-    assert!(log.contains("no login") && log.contains("the role `operate`"), "{log}");
     assert!(feed.rest().is_some(), "a feed ends in order when the server stops");
+}
+
+#[test]
+fn without_a_login_other_users_get_only_monitoring() {
+    if !rustix::process::geteuid().is_root() {
+        return ringhold_actor::trial::skipped("only root can connect as another user");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start_with(folder.path(), CONFIG);
+    let http = Http::start(&node, &[]);
+    http.until("/actors", 200);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65_534)).unwrap();
+            for (method, path) in [("GET", "/tables/account"), ("DELETE", "/actors/account/alice"), ("GET", "/")] {
+                http.send(method, path, "", "").fails(403, "forbidden", "from the user 65534");
+            }
+            http.get("/ready").json(200);
+        });
+    });
 }

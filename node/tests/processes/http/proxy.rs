@@ -83,7 +83,35 @@ fn messages_tables_feeds_and_the_console_pass_through_nginx() {
     );
 
     http.0.stop();
-    let mut meanwhile = follow("ringhold");
-    assert_eq!((meanwhile.status, meanwhile.header("content-type")), (200, Some("text/event-stream")));
-    assert_eq!(meanwhile.rest().unwrap(), "retry: 1000\n\n", "an `EventSource` keeps trying");
+    for path in ["/ringhold/changes/account", "/ringhold/events/account/pager"] {
+        let mut meanwhile = proxy.send(
+            "GET",
+            path,
+            "Accept: text/event-stream
+",
+            "",
+        );
+        assert_eq!((meanwhile.status, meanwhile.header("content-type")), (200, Some("text/event-stream")));
+        assert_eq!(
+            meanwhile.rest().unwrap(),
+            "retry: 1000
+
+",
+            "an `EventSource` keeps trying"
+        );
+    }
+    // No other request may seem to have succeeded.
+    assert_eq!(
+        proxy
+            .send(
+                "POST",
+                "/ringhold/events/ack",
+                "Accept: text/event-stream
+",
+                "{}"
+            )
+            .status,
+        502
+    );
+    assert_eq!(proxy.get("/ringhold/events").status, 502);
 }

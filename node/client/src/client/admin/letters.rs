@@ -173,7 +173,7 @@ impl Admin {
         if numbers.is_empty() {
             return BTreeMap::new();
         }
-        match self.call(Request::Cluster(admin::Request::LetterDetails { node, numbers })).await {
+        match self.call(Request::Cluster(admin::Request::LetterDetails { node, numbers, tenant: None })).await {
             Ok(Response::Cluster(admin::Response::LetterDetails(details))) => {
                 details.into_iter().map(|(number, text)| (number, Detail::parse(&text))).collect()
             }

@@ -126,18 +126,16 @@ pub fn deleted_replicas(status: &Status, set: &[(&str, &str)]) -> Option<String>
 }
 
 /// Describes the effect of adding a tenant.
-pub fn effect_of_adding(name: &str, is_first: bool) -> String {
-    let first = if is_first { ", and clients of tenants that are not added are refused" } else { "" };
+pub fn effect_of_adding(name: &str) -> String {
     format!(
-        "the cluster has no tenant `{name}`. Once it is added, its clients get separate actors and cannot reach any \
-         others{first}"
+        "the cluster has no tenant `{name}`. Once it is added, its clients get separate actors and cannot reach any others"
     )
 }
 
 /// Describes the effect of removing a tenant.
 pub fn effect_of_removing(name: &str) -> String {
     format!(
-        "once tenant `{name}` is removed, its clients are refused and its dead letters are dropped. It still counts towards the {} \
+        "once tenant `{name}` is removed, its certificates and tokens are refused for good, and its dead letters are dropped. It still counts towards the {} \
          tenants that a cluster can have",
         TENANTS_MAX - 1
     )

@@ -13,7 +13,7 @@ use ringhold_wire::wire::{self, admin};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{events_response, is_transient, unexpected};
+use super::{events_response, unexpected};
 use crate::client::link::{self, Link};
 use crate::client::{BACKOFF_MIN, Client, Code, Error, refusal};
 
@@ -103,7 +103,7 @@ impl Instance {
 
     /// Whether a request that has failed with this error may succeed later.
     pub fn may_retry(&self, error: &Error) -> bool {
-        is_transient(error) && self.client.shared().outbox.lock().failed.is_none()
+        error.is_transient() && self.client.shared().outbox.lock().failed.is_none()
     }
 
     /// Makes positions durable.

@@ -127,7 +127,7 @@ impl Client {
     /// Sends an idempotent request to any node, and repeats it while the cluster cannot answer.
     async fn ask_about_consumers(&self, action: Action) -> Result<Response, Error> {
         let request = |left| self.request(action.clone().into(), left);
-        let response = retry(self.shared().options.ask_deadline, is_transient, request).await?;
+        let response = retry(self.shared().options.ask_deadline, Error::is_transient, request).await?;
         events_response(self, response)
     }
 }
@@ -164,11 +164,6 @@ impl<A> Consumer<A> {
         }
         Ok(EventBatch::new(received))
     }
-}
-
-/// Whether an idempotent request may succeed later.
-fn is_transient(error: &Error) -> bool {
-    !error.is_final() || error.code().is_retry_safe() || error.code() == wire::Code::OutcomeUnknown
 }
 
 fn events_response(client: &Client, response: wire::Response) -> Result<Response, Error> {

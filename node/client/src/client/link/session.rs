@@ -12,7 +12,7 @@ use ringhold_wire::frame::{
     FrameBuffer, FrameError, FrameHeader, FrameReader, LaneError, Spare, client_messages, whole_number,
 };
 use ringhold_wire::transport::Lost;
-use ringhold_wire::wire::{Close, Code};
+use ringhold_wire::wire::{self, Close, Code};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout, timeout_at};
 
 use super::give_up::give_up_stranded;
@@ -23,6 +23,7 @@ use crate::client::asks::Ticket;
 use crate::client::connect::Connected;
 use crate::client::retained::Written;
 use crate::client::stuck::Delay;
+use crate::client::visited::{REVOKED, Visited};
 use crate::client::{CLOSE_DEADLINE, OUTBOX_BYTES_MAX, Shared};
 
 /// How a session ended.
@@ -42,7 +43,7 @@ pub(super) enum SessionEnd {
 /// Writes and reads until the session ends. If only the messages to carry have changed, the connection stays open.
 pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Session) -> SessionEnd {
     let generation = session.generation;
-    let Connected { connection, lane: (send, recv), .. } = &mut session.connected;
+    let Connected { connection, lane: (send, recv), control: (_, control), .. } = &mut session.connected;
     let stopping = AtomicBool::new(false);
     let write = async {
         let written = write(shared, link, generation, send, &stopping).await;
@@ -64,9 +65,18 @@ pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Se
         closing(shared).await;
         sleep(CLOSE_DEADLINE).await;
     };
+    let visited = Visited::of(&shared.options);
+    let revocations = async {
+        while let Ok(serials) = wire::receive(control, wire::RESPONSE_BYTES_MAX).await {
+            visited.learn_revoked(connection, serials);
+        }
+        std::future::pending::<()>().await;
+    };
     let result = tokio::select! {
         biased;
+        () = visited.until_revoked(connection) => Ok(Read::Revoked),
         result = read => result,
+        () = revocations => unreachable!("it never ends"),
         () = when(shared, || shared.over.load(SeqCst)) => Ok(Read::Over),
         () = restart => Ok(Read::Restart),
         () = write => unreachable!("the writer waits for the reader"),
@@ -90,6 +100,7 @@ pub(super) async fn run(shared: &Arc<Shared>, link: &Arc<Link>, session: &mut Se
         }
         Ok(Read::Restart) => SessionEnd::Restart,
         Ok(Read::Fenced) => SessionEnd::Fenced,
+        Ok(Read::Revoked) => SessionEnd::Lost(Lost::Other(REVOKED.into())),
         Ok(Read::Over) => SessionEnd::Over,
         Err(LaneError::Connection(e)) => SessionEnd::Lost(Lost::of(&e)),
         Err(LaneError::Reset) => SessionEnd::Lost(match connection.close_reason() {
@@ -294,6 +305,8 @@ fn next(
 
 /// How reading a lane ended.
 enum Read {
+    /// Another node has announced that this node's certificate is revoked.
+    Revoked,
     Finished,
     Moved,
     Restart,

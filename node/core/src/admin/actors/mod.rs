@@ -19,6 +19,7 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, Form, Key, TypeId};
 use ringhold_actor::message::{Header, Inspected, Kind, Reason};
 use ringhold_actor::outbox::shard_of;
+use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::segment::Segment;
 use ringhold_wire::frame::client_id;
 use ringhold_wire::wire::{Busy, BusyActor, BusyOfTenants, Code, Failed, Request, Response, SilentNode, StoppedActor};
@@ -226,12 +227,12 @@ impl Actors {
     }
 
     /// Returns the actors that handle the most messages, on this node or in its whole cluster.
-    pub(super) async fn busy(&self, Busy { type_id, limit, all_nodes }: Busy) -> Result<BusyOfTenants, Failed> {
+    pub(super) async fn busy(&self, Busy { type_id, limit, all_nodes, tenant }: Busy) -> Result<BusyOfTenants, Failed> {
         let mut asked = JoinSet::new();
         if all_nodes {
             let cluster = &self.router.cluster;
             let state = cluster.state();
-            let here = Busy { type_id, limit, all_nodes: false };
+            let here = Busy { type_id, limit, all_nodes: false, tenant };
             for (number, member) in state.nodes.iter().filter(|(number, _)| **number != cluster.number()) {
                 let (number, node, cluster) = (*number, member.name.clone(), cluster.clone());
                 asked.spawn(async move {
@@ -244,7 +245,7 @@ impl Actors {
             }
         }
         let most = (limit as usize).min(BUSY_MAX);
-        let mut busy = BusyOfTenants { actors: self.busy_here(type_id, most).await?, silent: Vec::new() };
+        let mut busy = BusyOfTenants { actors: self.busy_here(type_id, tenant, most).await?, silent: Vec::new() };
         while let Some(answer) = asked.join_next().await {
             match answer {
                 Ok(Ok(others)) => busy.actors.extend(others),
@@ -261,6 +262,7 @@ impl Actors {
     async fn busy_here(
         &self,
         type_id: Option<TypeId>,
+        tenant: Option<u8>,
         most: usize,
     ) -> Result<Vec<(BusyActor, Option<String>)>, Failed> {
         let mut seen: Vec<(ActorId, u32)> = self.watch(type_id).await.into_iter().collect();
@@ -268,7 +270,10 @@ impl Actors {
         let mut traced: Vec<(ActorId, u32)> = self.traced(type_id).into_iter().collect();
         traced.retain(|(id, _)| seen.iter().all(|(other, _)| other != id));
         traced.sort_by_key(|(id, times)| (std::cmp::Reverse(*times), id.type_id, id.key));
-        let ids: Vec<ActorId> = seen.into_iter().chain(traced).take(most * COUNTED_OF_EACH).map(|(id, _)| id).collect();
+        let own = tenant.and_then(|tenant| self.router.catalog.own_ids(Tenant(tenant)));
+        let is_shown = |id: &ActorId| own.as_ref().is_none_or(|own| own.contains(&id.type_id));
+        let ids = seen.into_iter().chain(traced).map(|(id, _)| id).filter(is_shown);
+        let ids: Vec<ActorId> = ids.take(most * COUNTED_OF_EACH).collect();
         let before = self.count(&ids).await?;
         sleep(COUNTED_FOR).await;
         let after = self.count(&ids).await?;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::ActorId;
 use ringhold_actor::message::Reason;
+use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::jobs::Jobs;
 use ringhold_storage::dead_letters::{self, DeadLetter, Filter, Listed, Removal};
 use ringhold_wire::wire::{self, Code, DeadLetters, Failed, LetterFilter, LetterStrike};
@@ -69,7 +70,7 @@ impl Letters {
 
     pub(super) async fn list(&self, filter: LetterFilter, limit: u32) -> Result<DeadLetters, Failed> {
         self.until_committed().await;
-        let Found { places, letters } = self.find(from_wire(filter)?, limit.min(wire::LETTERS_MAX) as usize).await?;
+        let Found { places, letters } = self.find(self.filter(filter)?, limit.min(wire::LETTERS_MAX) as usize).await?;
         Ok(DeadLetters {
             matching: places.len() as u64,
             newest: places.first().map(|(number, _)| *number),
@@ -78,8 +79,8 @@ impl Letters {
     }
 
     /// Returns the encoded details of the letters with these numbers.
-    pub(super) async fn details(&self, numbers: Vec<u64>) -> Result<BTreeMap<u64, String>, Failed> {
-        let filter = Filter { numbers: Some(numbers.into_iter().collect()), ..Filter::default() };
+    pub(super) async fn details(&self, numbers: Vec<u64>, tenant: Option<u8>) -> Result<BTreeMap<u64, String>, Failed> {
+        let filter = self.filter(LetterFilter { numbers: Some(numbers), tenant, ..LetterFilter::default() })?;
         let found = self.find(filter, wire::LETTERS_MAX as usize).await?;
         Ok(found.letters.into_iter().map(|(number, letter)| (number, letter.detail)).collect())
     }
@@ -191,16 +192,15 @@ impl Letters {
         let result = result.lock().take().expect("the job was done");
         result.map_err(|e| Failed::new(Code::Storage, e.to_string()))
     }
-}
 
-fn from_wire(filter: LetterFilter) -> Result<Filter, Failed> {
-    let reason = match filter.reason {
-        None => None,
-        Some(number) => Some(
-            Reason::from_u8(number)
-                .ok_or_else(|| Failed::new(Code::InvalidRequest, format!("reason {number} is unknown here")))?,
-        ),
-    };
-    let numbers = filter.numbers.map(|numbers| numbers.into_iter().collect());
-    Ok(Filter { numbers, newest: filter.newest, to_type: filter.to_type, reason })
+    fn filter(&self, filter: LetterFilter) -> Result<Filter, Failed> {
+        let unknown = |number| Failed::new(Code::InvalidRequest, format!("reason {number} is unknown here"));
+        Ok(Filter {
+            numbers: filter.numbers.map(|numbers| numbers.into_iter().collect()),
+            newest: filter.newest,
+            to_type: filter.to_type,
+            to_ids: filter.tenant.and_then(|tenant| self.router.catalog.own_ids(Tenant(tenant))),
+            reason: filter.reason.map(|number| Reason::from_u8(number).ok_or_else(|| unknown(number))).transpose()?,
+        })
+    }
 }

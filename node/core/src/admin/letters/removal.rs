@@ -13,7 +13,7 @@ use ringhold_wire::network::joined;
 use ringhold_wire::wire::{Code, Failed, LetterFilter, LettersDone, Request, Response};
 use tokio::time::{Instant, sleep};
 
-use super::{DISK_TIMEOUT, Letters, Place, RETRIED_AT_ONCE, from_wire, layout};
+use super::{DISK_TIMEOUT, Letters, Place, RETRIED_AT_ONCE, layout};
 use crate::admin::peers::unexpected;
 use crate::device::Device;
 use crate::device::dispatcher::{Admitted, OWN_SESSION};
@@ -92,7 +92,7 @@ impl Letters {
     pub(in crate::admin) async fn remove(&self, filter: LetterFilter) -> Result<LettersDone, Failed> {
         let _one = self.handling.lock().await;
         let deadline = Instant::now() + DISK_TIMEOUT;
-        let places = self.find(from_wire(filter)?, 0).await?.places;
+        let places = self.find(self.filter(filter)?, 0).await?.places;
         let mut progress = Progress::default();
         let mut stored = BTreeSet::new();
         for chunk in places.chunks(RETRIED_AT_ONCE) {
@@ -123,7 +123,7 @@ impl Letters {
         let is_late = || !limit.is_zero() && Instant::now() + limit / 5 >= deadline;
         // Before the letters are read, because a commit removes them from both.
         let resent = self.router.letters.resent();
-        let places = self.find(from_wire(filter)?, 0).await?.places;
+        let places = self.find(self.filter(filter)?, 0).await?.places;
         let mut progress = Progress::default();
         for (index, oldest) in places.rchunks(RETRIED_AT_ONCE).enumerate() {
             if index > 0 && is_late() {

@@ -12,6 +12,7 @@ use ringhold_actor::message::{self, Header, Kind, Reason};
 use ringhold_cluster::fault::Fault;
 use ringhold_wire::counters::{Counters, bump};
 use ringhold_wire::frame::session_and_number;
+use ringhold_wire::tls::Principal;
 use ringhold_wire::wire::{BroadcastFailures, Close, SessionStatus};
 use tokio::time::Instant;
 
@@ -37,6 +38,8 @@ pub struct Sessions {
     observed: Arc<Observed>,
     tenants: Arc<Tenants>,
     refusals: Mutex<RecentRefusals>,
+    /// The certificates that clients must not accept from a node.
+    pub(crate) revoked_nodes: tokio::sync::watch::Sender<Vec<Vec<u8>>>,
 }
 
 impl Sessions {
@@ -187,13 +190,24 @@ impl Sessions {
         self.clients.lock().forget_old(now_us)
     }
 
+    /// Tells all present and future clients which certificates they must not accept from a node.
+    pub fn announce_revoked(&self, serials: Vec<Vec<u8>>) {
+        if *self.revoked_nodes.borrow() != serials {
+            self.revoked_nodes.send_replace(serials);
+        }
+    }
+
     /// Closes the sessions of clients whose certificate was revoked, or now maps to a different tenant. A client may
     /// already have a new certificate, which it presents with its next hello.
-    pub fn end_changed(&self, is_revoked: impl Fn(&[u8]) -> bool, tenant_number: impl Fn(&str) -> Result<u8, String>) {
+    pub fn end_changed(
+        &self,
+        is_revoked: impl Fn(&[u8]) -> bool,
+        tenant_of: impl Fn(&Principal) -> Result<u8, String>,
+    ) {
         for session in &self.all() {
             if is_revoked(&session.principal.serial) {
                 session.dismiss(Fault::new(Close::Again, REVOKED));
-            } else if tenant_number(&session.principal.grant.tenant) != Ok(session.tenant.0) {
+            } else if tenant_of(&session.principal) != Ok(session.tenant.0) {
                 session.dismiss(Fault::new(Close::Again, super::RIGHTS_CHANGED));
             }
         }
