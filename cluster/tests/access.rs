@@ -52,7 +52,7 @@ const TABLE: &[(Permission, Who, &str)] = &[
         OnlyDefault,
         "Cluster.Revoked Cluster.Tenants Cluster.TenantCount Cluster.Program Cluster.DeployProgress",
     ),
-    (Observe, OnlyDefault, "Cluster.StoredMessages Cluster.StoppedDevices"),
+    (Observe, OnlyDefault, "Cluster.StoredMessages"),
     (Use, Owner, "DeleteActor OfActor.DeleteActor Edit.Check Edit.Stage Edit.Import Edit.Delete"),
     (Use, Owner, "Events.Open Events.Ready Events.Read Events.Ack Events.Delete"),
     (Operate, Owner, "StopActor OfActor.StopActor"),
@@ -187,8 +187,8 @@ fn cluster() -> (State, [[Principal; 3]; 6]) {
 }
 
 /// Returns the numbers that follow a text in a request's description.
-fn numbers_after(prefix: &str, request: &Request) -> Vec<u32> {
-    let number = |rest: &str| rest.chars().take_while(char::is_ascii_digit).collect::<String>().parse().ok();
+fn numbers_after(prefix: &str, radix: u32, request: &Request) -> Vec<u32> {
+    let number = |rest: &str| u32::from_str_radix(rest.split(|c: char| !c.is_alphanumeric()).next()?, radix).ok();
     format!("{request:?}").split(prefix).skip(1).filter_map(number).collect()
 }
 
@@ -216,11 +216,11 @@ fn check(
         Err(refusal) => return !is_allowed && matches!(refusal.code(), Code::Denied | Code::UnknownType),
         Ok(_) => return false,
     };
-    let (ids, tenants) = (numbers_after("type_id: TypeId(", &allowed), numbers_after("tenant: ", &allowed));
+    let (ids, tenants) = (numbers_after("type_id: ", 16, &allowed), numbers_after("tenant: ", 10, &allowed));
     match who {
         Nobody | OnlyDefault => true,
         Everyone => ids.is_empty() && tenants.is_empty(),
-        Lister => numbers_after("tenant: Some(", &allowed) == Vec::from_iter((!sees_all).then_some(u32::from(own))),
+        Lister => numbers_after("tenant: Some(", 10, &allowed) == Vec::from_iter((!sees_all).then_some(u32::from(own))),
         Reader | Owner => {
             let id = 1_000 + if of == Type::Separate { u32::from(target) } else { 0 };
             let is_confined =

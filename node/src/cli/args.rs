@@ -211,6 +211,10 @@ pub(super) enum NodeCommand {
         /// Let the node receive shards again
         #[arg(long)]
         undo: bool,
+
+        /// Only show how many copies and voters would remain
+        #[arg(long, conflicts_with = "undo")]
+        check: bool,
     },
 
     /// Remove a node that owns no shards; it can return only as a new node
@@ -566,6 +570,10 @@ pub(super) struct WhichLetters {
     /// Only letters with this reason: poison, no_actor, …
     #[arg(long)]
     pub reason: Option<String>,
+
+    /// Only faults whose cause begins with these words, such as ValueError
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub cause: Option<String>,
 }
 
 #[derive(Args)]

@@ -1,5 +1,6 @@
 //! `deadletter`: the messages that the nodes of a cluster could not deliver.
 
+use ringhold_wire::tls::DEFAULT_TENANT;
 use serde_json::{Value, json};
 
 use super::output::{Output, Table, counted, number};
@@ -22,7 +23,9 @@ fn list(globals: &Globals, which: &WhichLetters, limit: u32, output: Output) -> 
     let reason = which.reason.as_deref().map(parse_reason).transpose()?;
     connect::run(globals, async |admin| {
         let types = admin.actor_types().await?;
-        let found = admin.dead_letters(&letter_filter(which.to_type.as_deref(), reason, &types)?, limit).await?;
+        let filter =
+            LetterFilter { cause: which.cause.clone(), ..letter_filter(which.to_type.as_deref(), reason, &types)? };
+        let found = admin.dead_letters(&filter, limit).await?;
         let decoded: Vec<DecodedLetter> =
             found.letters.iter().map(|listed| DecodedLetter::listed(&found, listed, &types)).collect();
         let letters: Vec<&Value> = decoded.iter().map(|letter| &letter.json).collect();
@@ -49,12 +52,20 @@ fn show(globals: &Globals, number: u64, output: Output) -> Result<u8, Failure> {
 
 fn retry_or_drop(globals: &Globals, args: &LetterArgs, retry: bool, output: Output) -> Result<u8, Failure> {
     let which = &args.which;
-    if args.numbers.is_empty() && which.to_type.is_none() && which.reason.is_none() && !args.all {
-        return Err(Failure::usage("no dead letters were selected: give their numbers, --type, --reason or --all"));
+    if args.numbers.is_empty()
+        && which.to_type.is_none()
+        && which.reason.is_none()
+        && which.cause.is_none()
+        && !args.all
+    {
+        return Err(Failure::usage(
+            "no dead letters were selected: give their numbers, --type, --reason, --cause or --all",
+        ));
     }
     let reason = which.reason.as_deref().map(parse_reason).transpose()?;
     connect::run(globals, async |admin| {
         let mut filter = letter_filter(which.to_type.as_deref(), reason, &admin.actor_types().await?)?;
+        filter.cause.clone_from(&which.cause);
         filter.numbers = Some(args.numbers.clone()).filter(|numbers| !numbers.is_empty());
         let found = admin.dead_letters(&filter, 0).await?;
         if found.matching == 0 {
@@ -92,6 +103,9 @@ fn letter_text(
     }
     fact("to", decoded.to.clone());
     fact("from", decoded.from.clone());
+    if let Some(tenant) = letter.tenant.as_ref().filter(|tenant| *tenant != DEFAULT_TENANT) {
+        fact("tenant", tenant.clone());
+    }
     fact("why", decoded.why.clone());
     let by = if letter.device.is_empty() { String::new() } else { format!(", by {}", letter.device) };
     fact("abandoned", format!("{} UTC{by}", utc(letter.at_us)));

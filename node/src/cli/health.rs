@@ -1,32 +1,22 @@
 //! `health`.
 
+use ringhold_wire::wire::admin::{Disks, Node, Scrub};
 use ringhold_wire::wire::{DeviceHealth, DeviceVerdict, Health, Refused, Severity, Verdict};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::cluster::balance;
 use super::connect;
-use super::output::{Output, Table};
+use super::output::{Output, Table, counted, printable, span};
 use super::{Globals, HealthOf};
 use crate::client::Error;
 use crate::client::admin::Admin;
+use crate::client::admin::health::problems;
+use crate::client::admin::report::node_name;
 use crate::exit::{self, Failure};
 use ringhold_node::telemetry::health::report::Reports;
 
 pub fn run(globals: &Globals, of: HealthOf, output: Output) -> Result<u8, Failure> {
     if of == HealthOf::Cluster {
-        return connect::run(globals, async |admin| {
-            let (verdict, disks) = balance::health(admin).await?;
-            let ok = verdict.ok && disks.reasons.is_empty();
-            let reasons = [verdict.reasons, disks.reasons].concat();
-            let value = json!({"cluster": ok, "reasons": reasons, "warnings": disks.warnings, "scrubs": disks.scrubs});
-            output.result(value, || {
-                let first = if ok { "the cluster is well" } else { "the cluster is not well" };
-                let warnings = disks.warnings.iter().map(|warning| format!("warning: {warning}"));
-                let lines = std::iter::once(first.to_owned()).chain(reasons.clone()).chain(warnings);
-                lines.chain(disks.lines.clone()).map(|line| format!("{line}\n")).collect()
-            });
-            Ok(if ok { exit::OK } else { exit::FAILED })
-        });
+        return connect::run(globals, async |admin| cluster(admin, output).await);
     }
     let tell = |health: Health| {
         let ok = match of {
@@ -51,6 +41,48 @@ pub fn run(globals: &Globals, of: HealthOf, output: Output) -> Result<u8, Failur
             error => Err(error.into()),
         },
     )
+}
+
+async fn cluster(admin: &Admin, output: Output) -> Result<u8, Failure> {
+    let status = admin.status().await?;
+    let (balance, disks) = tokio::join!(admin.balance(), admin.disks());
+    let Disks { scrubs, health } = disks?;
+    let problems = problems(&status, balance.as_ref().ok(), &health);
+    let texts = |is_error| Vec::from_iter(problems.iter().filter(|one| one.is_error == is_error).map(|one| &one.text));
+    let (reasons, warnings) = (texts(true), texts(false));
+    let scrubs = status.nodes.iter().filter_map(|node| Some(describe_scrub(node, scrubs.get(&node.number)?)));
+    let (lines, scrubs): (Vec<String>, Vec<Value>) = scrubs.unzip();
+    let ok = reasons.is_empty();
+    output.result(json!({"cluster": ok, "reasons": reasons, "warnings": warnings, "scrubs": scrubs}), || {
+        let mut text = format!("the cluster is {}\n", if ok { "well" } else { "not well" });
+        text.extend(reasons.iter().map(|reason| printable(reason) + "\n"));
+        text.extend(warnings.iter().map(|warning| format!("warning: {}\n", printable(warning))));
+        text + &lines.concat()
+    });
+    Ok(if ok { exit::OK } else { exit::FAILED })
+}
+
+/// Returns the results of a node's scrubbing as a line, and in JSON.
+fn describe_scrub(
+    node: &Node,
+    Scrub { completed, age_ms, found, repaired, unrepaired, .. }: &Scrub,
+) -> (String, Value) {
+    let name = node_name(node);
+    let age_ms = (*completed > 0).then_some(*age_ms);
+    let age = age_ms.map_or("not scrubbed since its start".into(), |ms| format!("scrubbed {} ago", span(ms)));
+    let line = match found {
+        0 => format!("{name}: {age}\n"),
+        _ => format!("{name}: {age}; damage found {}, {}\n", counted(*found, "time"), counted(*repaired, "repair")),
+    };
+    let value = json!({
+        "node": node.number,
+        "name": node.name,
+        "age_ms": age_ms,
+        "found": found,
+        "repaired": repaired,
+        "unrepaired": unrepaired,
+    });
+    (line, value)
 }
 
 /// Returns the health of a node that reports that it is starting: it answers, so it is live.

@@ -167,7 +167,8 @@ fn run(cli: Cli, types: BuiltIn, output: Output) -> Result<u8, Failure> {
             let registry = types.with_source(&source, globals)?.or_program(|| last_program(config::values(globals)))?;
             upgrade::check(globals, &registry, output)
         }
-        Command::Node(NodeCommand::Drain { node, undo }) => cluster::drain(globals, &node, !undo, output),
+        Command::Node(NodeCommand::Drain { node, check: true, .. }) => cluster::check_drain(globals, &node, output),
+        Command::Node(NodeCommand::Drain { node, undo, .. }) => cluster::drain(globals, &node, !undo, output),
         Command::Node(NodeCommand::Remove { node, lose_shards, yes }) => {
             cluster::remove(globals, &node, lose_shards, yes, output)
         }

@@ -5,21 +5,19 @@ use std::io::{IsTerminal, stdout};
 use clap::{Args, Subcommand};
 use ringhold_cluster::state::State;
 use ringhold_wire::wire::program::{Program, RevisionSource};
+use ringhold_wire::wire::python;
 
 use super::backup::BACKUP;
 use super::output::{Output, Table, printable};
 use super::types::last_known;
 use super::{Globals, config, connect, location};
 use crate::backup;
-use crate::client::admin::program::{nodes_of, program_json, source_json};
+use crate::client::admin::program::{nodes_of, program_json, rollback_to, source_json};
 use crate::client::{self, Code};
 use crate::config::Location;
 use crate::exit::{self, Failure};
 use crate::values;
 use ringhold_node::runtime::time::utc;
-
-/// Starts the comments in which the Python package's `deploy` stores each line of the original file.
-const PYTHON_LINE: &str = "//@ python ";
 
 #[derive(Args)]
 pub(super) struct Options {
@@ -94,11 +92,12 @@ fn show_revisions(program: &Program, output: Output) -> Result<u8, Failure> {
         let mut table = Table::new([">REVISION", "TIME (UTC)", "AUTHOR", "FILE", "TYPES", "RUNS ON"]);
         for revision in &program.revisions {
             let types: Vec<String> = revision.types.iter().map(|of| format!("{} v{}", of.name, of.version)).collect();
+            let rollback = rollback_to(program, revision).map(|to| format!(" (rollback to {to})"));
             table.row([
                 revision.number.to_string(),
                 utc(revision.at_us),
                 printable(&revision.author),
-                printable(&revision.file),
+                printable(&revision.file) + &rollback.unwrap_or_default(),
                 printable(&types.join(", ")),
                 printable(&nodes_of(program, revision).join(", ")),
             ]);
@@ -111,7 +110,8 @@ fn show_revisions(program: &Program, output: Output) -> Result<u8, Failure> {
 /// A file or a pipe receives the exact text. A terminal must not interpret its control characters.
 fn show_source(mut source: RevisionSource, is_python: bool, output: Output) -> Result<u8, Failure> {
     if is_python {
-        source.text = source.text.split_inclusive('\n').filter_map(|line| line.strip_prefix(PYTHON_LINE)).collect();
+        source.revision.file = python::shown_name(&source.revision.file, &source.text);
+        source.text = python::whole_file(&source.text);
         if source.text.is_empty() {
             let text = "cannot print the Python: this revision has none, because it was not deployed from a `.py` file";
             return Err(Failure::coded(Code::NotFound, text));

@@ -10,7 +10,7 @@ mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use ringhold_actor::id::TypeId;
 use ringhold_actor::message::{HEADER_BYTES, Header, Reason};
@@ -53,7 +53,7 @@ pub struct Strike {
 }
 
 /// Selects the letters that meet all of its conditions.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default)]
 pub struct Filter {
     /// Only these numbers.
     pub numbers: Option<BTreeSet<u64>>,
@@ -64,7 +64,11 @@ pub struct Filter {
     /// Only messages to actors with one of these type ids, which also tell tenants apart.
     pub to_ids: Option<BTreeSet<TypeId>>,
     pub reason: Option<Reason>,
+    /// A condition for which each letter that meets the others must be read.
+    pub content: Option<Condition>,
 }
+
+pub type Condition = Arc<dyn Fn(&DeadLetter) -> bool + Send + Sync>;
 
 impl Filter {
     /// Returns whether a letter with this number may match.
@@ -82,11 +86,12 @@ impl Filter {
 
     fn takes(&self, letter: &DeadLetter) -> bool {
         self.takes_kind(letter.header.to().type_id, letter.reason)
+            && self.content.as_ref().is_none_or(|takes| takes(letter))
     }
 
     /// Returns whether the filter selects only by number, so that no letter has to be read.
     fn takes_any(&self) -> bool {
-        self.to_type.is_none() && self.to_ids.is_none() && self.reason.is_none()
+        self.to_type.is_none() && self.to_ids.is_none() && self.reason.is_none() && self.content.is_none()
     }
 }
 

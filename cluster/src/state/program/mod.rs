@@ -12,7 +12,7 @@ use ringhold_actor::json::{schema_from_text, schema_to_text};
 use ringhold_actor::registry::{ActorType, Registry, SourceText};
 use ringhold_actor::schema::Schema;
 use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionType};
-use ringhold_wire::wire::{Code, Failed};
+use ringhold_wire::wire::{Code, Failed, python};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
@@ -130,10 +130,14 @@ impl State {
     pub fn program(&self) -> Program {
         let named =
             |(node, member): (&NodeNumber, &Member)| Some((member.name.clone(), self.recorded_revision(*node)?));
+        let as_shown = |(revision, text): &(Revision, ByteBuf)| Revision {
+            file: python::shown_name(&revision.file, &text_of(text).unwrap_or_default()),
+            ..revision.clone()
+        };
         Program {
             current: self.current_revision(),
             is_deployed: self.deployed_revision().is_some(),
-            revisions: self.revisions().cloned().collect(),
+            revisions: self.program.revisions.values().map(as_shown).collect(),
             nodes: self.nodes.iter().filter_map(named).collect(),
         }
     }

@@ -83,8 +83,6 @@ pub enum Request {
     Schema { node: Option<NodeNumber>, layout_hash: u64 },
     /// How many queued messages and timers for an actor type the node's newest checkpoints contain.
     StoredMessages(TypeId),
-    /// The devices of the cluster that own shards, and do not run.
-    StoppedDevices,
     /// The revisions of the cluster's source file.
     Program,
     /// The text of a revision, by default of the current one.
@@ -141,23 +139,19 @@ pub enum Response {
     LetterDetails(BTreeMap<u64, String>),
     Schema(Option<Box<Schema>>),
     StoredMessages(u64),
-    /// The causes, by the numbers of the devices.
-    StoppedDevices(BTreeMap<DeviceNumber, String>),
     Program(Program),
     ProgramSource(Box<RevisionSource>),
     Deploy(Box<Deployed>),
     DeployProgress(DeployProgress),
 }
 
-/// The state of a cluster's disks.
+/// The state of a cluster's nodes and their disks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disks {
     /// Of the nodes that scrub and have answered.
     pub scrubs: BTreeMap<NodeNumber, Scrub>,
-    /// The ways in which replies of `committed` types depend on one disk, and the types whose handler code differs between nodes.
-    pub warnings: Vec<String>,
-    /// The devices whose commits wait for `min_copies`, in words.
-    pub waiting: Vec<String>,
+    /// Each node's health, or why it did not report it.
+    pub health: BTreeMap<NodeNumber, Result<super::Health, String>>,
 }
 
 /// A node's scrubbing results since the node started.

@@ -48,6 +48,14 @@ impl Detail {
         }
         detail
     }
+
+    /// Returns whether the cause of a fault begins with these whole words.
+    #[doc(hidden)]
+    pub fn has_cause(&self, words: &str) -> bool {
+        let rest = self.cause.as_ref().and_then(|cause| cause.strip_prefix(words));
+        let is_in_word = |c: char| c.is_alphanumeric() || c == '_';
+        rest.is_some_and(|rest| !(rest.starts_with(is_in_word) && words.ends_with(is_in_word)))
+    }
 }
 
 impl fmt::Display for Detail {
@@ -81,5 +89,14 @@ mod tests {
             }
         }
         assert_eq!(Detail::parse("again in 3 s"), Detail::default());
+    }
+
+    #[test]
+    fn a_cause_is_matched_by_its_first_words() {
+        let detail = Detail::parse("line 3 of the actor's source: KeyErrors: no ValueError");
+        assert!(
+            ["KeyErrors", "KeyErrors:", "KeyErrors: ", "KeyErrors: no"].iter().all(|words| detail.has_cause(words))
+        );
+        assert!(!["KeyError", "ValueError"].iter().any(|words| detail.has_cause(words)));
     }
 }

@@ -19,6 +19,8 @@ pub struct LetterFilter {
     pub to_type: Option<TypeId>,
     /// [`Reason`] as a number.
     pub reason: Option<u8>,
+    /// Only faults whose cause begins with these words, such as the class of a Python exception.
+    pub cause: Option<String>,
     /// Only the letters to the actors of the tenant with this number. For a listing, the client's node sets it.
     #[doc(hidden)]
     pub tenant: Option<u8>,
@@ -116,6 +118,8 @@ pub struct DeadLetter {
     pub to_type: TypeId,
     pub to_key: Key64,
     pub to_form: Form,
+    /// The tenant of its receiver, or of its sender if the receiver is shared. `None` if neither type is known.
+    pub tenant: Option<String>,
     pub from_type: TypeId,
     pub from_key: Key64,
     pub payload: Vec<u8>,

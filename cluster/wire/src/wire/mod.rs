@@ -57,6 +57,7 @@ pub mod plan;
 mod preamble;
 pub mod program;
 mod protocol;
+pub mod python;
 pub mod receipt;
 pub mod recent;
 mod request;

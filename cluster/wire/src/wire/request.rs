@@ -312,6 +312,8 @@ pub struct ActorType {
     pub type_id: TypeId,
     pub layout_hash: u64,
     pub schema: Schema,
+    /// Whether it was written in Python.
+    pub is_python: bool,
     pub actors: u64,
     pub handled: u64,
     pub faults: u64,

@@ -211,7 +211,7 @@ rules! {
         admin::Request::Plan => Rule::observe("read the plan for moving shards"),
         admin::Request::Loads => Rule::observe("read the load of devices"),
         admin::Request::Balancing => Rule::observe("read how shards are spread"),
-        admin::Request::Disks => Rule::observe("read the state of the cluster's disks"),
+        admin::Request::Disks => Rule::observe("read the health of all nodes and their disks"),
         admin::Request::Scrub => Rule::observe("read the results of a node's scrubbing"),
         admin::Request::Program => Rule::observe("list the revisions of the program"),
         admin::Request::ProgramSource(_) => Rule::new("read the source of the program", Permission::Operate, false),
@@ -240,7 +240,6 @@ rules! {
         admin::Request::TypeVersions => Request::ActorTypes.rule(),
         admin::Request::Schema { .. } => Request::ActorTypes.rule(),
         admin::Request::StoredMessages(_) => Request::Cluster(admin::Request::Disks).rule(),
-        admin::Request::StoppedDevices => Request::Cluster(admin::Request::Disks).rule(),
         admin::Request::LetterDetails { .. } => Request::DeadLetters { filter: Default::default(), limit: 0 }.rule(),
     }
 }

@@ -86,6 +86,8 @@ pub struct Health {
 pub enum Severity {
     /// The node is not ready.
     Error,
+    /// The node is ready, but its stored data is damaged.
+    Damaged,
     /// The node works, but not as intended.
     Degraded,
     /// The node works as configured, but data is at risk.
@@ -97,7 +99,7 @@ impl Health {
     pub fn new(live: Verdict, findings: Vec<(Severity, String)>, devices: Vec<DeviceHealth>) -> Health {
         let reasons = findings.iter().map(|(severity, text)| match severity {
             Severity::Error => text.clone(),
-            Severity::Degraded => format!("degraded: {text}"),
+            Severity::Damaged | Severity::Degraded => format!("degraded: {text}"),
             Severity::Warning => format!("warning: {text}"),
         });
         let ok = findings.iter().all(|(severity, _)| *severity != Severity::Error);

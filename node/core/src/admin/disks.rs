@@ -1,17 +1,16 @@
-//! Collects the state of the cluster's disks for `health cluster`: the results of scrubbing, missing replicas, and failing backups.
+//! Collects the health of all nodes and the results of their scrubbing, for `health cluster`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringhold_wire::wire::admin::{self, Disks};
-use ringhold_wire::wire::{Request, Response, Severity};
+use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
 
 use super::{Admin, peers};
-use crate::telemetry::health::{disks, handlers};
 
-/// How long a node has to report its results.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a node has to report. A node that takes longer would also count as silent.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Admin {
     pub(super) async fn disks(&self) -> Disks {
@@ -25,25 +24,19 @@ impl Admin {
                 (node, tokio::join!(biased; ask(Request::Cluster(admin::Request::Scrub)), ask(Request::Health)))
             });
         }
-        let here = self.router.scrubs.read().map(|scrub| (own, scrub));
-        // A node without checkpoints does not scrub, and its commits wait for nothing.
-        let waiting = if here.is_some() { disks::waiting(&state, None) } else { Vec::new() };
-        let (mut scrubs, mut findings) = (BTreeMap::from_iter(here), self.health().findings);
-        for (node, (scrub, health)) in BTreeMap::from_iter(asked.join_all().await) {
+        let mut scrubs = BTreeMap::from_iter(self.router.scrubs.read().map(|scrub| (own, scrub)));
+        let mut health = BTreeMap::from([(own, Ok(self.health()))]);
+        for (node, (scrub, report)) in asked.join_all().await {
             if let Ok(Response::Cluster(admin::Response::Scrub(Some(scrub)))) = scrub {
                 scrubs.insert(node, scrub);
             }
-            if let Ok(Response::Health(health)) = health {
-                findings.extend(health.findings);
-            }
+            let report = match report {
+                Ok(Response::Health(report)) => Ok(report),
+                Ok(_) => Err(peers::unexpected().text),
+                Err(failed) => Err(failed.text),
+            };
+            health.insert(node, report);
         }
-        // Most warnings of a node follow from the agreed state, but only the node knows why its backups fail.
-        let mut warnings = [disks::warnings(&state, None), handlers::warnings(&state)].concat();
-        for (severity, text) in findings {
-            if severity == Severity::Warning && !warnings.contains(&text) {
-                warnings.push(text);
-            }
-        }
-        Disks { scrubs, warnings, waiting }
+        Disks { scrubs, health }
     }
 }

@@ -7,7 +7,7 @@
 //! | dead letters | `letters.rs` |
 //! | the consumers of events | `consumers.rs` |
 //! | members, certificates, settings | `cluster.rs` |
-//! | damage, repairs and missing replicas | `disks.rs` |
+//! | the health and the scrubs of all nodes | `disks.rs` |
 //! | shard placement and migration | `placing.rs` |
 //! | waiting until the cluster is idle | `settle.rs` |
 //! | automatic rebalancing | `balancing.rs` |
@@ -36,7 +36,6 @@ mod recent;
 mod removal;
 mod settle;
 mod status;
-mod stopped_devices;
 mod tenant_removal;
 
 use std::sync::Arc;
@@ -131,6 +130,10 @@ impl Admin {
 impl Requests for Admin {
     fn tenant_counts(&self, tenant: Tenant) -> Vec<TypeFigures> {
         snapshot::tenant_counts(&self.router, tenant)
+    }
+
+    fn tenant_health(&self, tenant: Tenant) -> Option<Health> {
+        Some(health::node::report_to(&self.router, &self.pulse, Some(tenant)).health)
     }
 
     fn record_token(&self, token: ringhold_wire::wire::admin::TokenRecord) -> BoxFuture<'_, ()> {

@@ -63,7 +63,6 @@ impl Admin {
             }
             admin::Request::Schema { node, layout_hash } => self.find_schema(node, layout_hash).await,
             admin::Request::StoredMessages(of) => self.stored_messages(of).await.map(admin::Response::StoredMessages),
-            admin::Request::StoppedDevices => Ok(admin::Response::StoppedDevices(self.stopped_devices().await)),
             admin::Request::Remove { node } => self.remove(cluster, node).await,
             request => match program::answer(cluster, &request).await {
                 Some(answer) => answer,

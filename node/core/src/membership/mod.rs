@@ -157,6 +157,11 @@ pub trait Requests: Send + Sync {
         Vec::new()
     }
 
+    /// Returns the node's health without the names of other tenants, unless the node has no warnings about tenants.
+    fn tenant_health(&self, _tenant: Tenant) -> Option<ringhold_wire::wire::Health> {
+        None
+    }
+
     /// Has the cluster record an access token that a request has just issued.
     fn record_token(&self, _token: ringhold_wire::wire::admin::TokenRecord) -> BoxFuture<'_, ()> {
         Box::pin(async {})

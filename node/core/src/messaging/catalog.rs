@@ -76,6 +76,10 @@ impl Catalog {
         }
     }
 
+    pub fn has_shared_types(&self) -> bool {
+        !self.shared.is_empty()
+    }
+
     /// Returns the type ids of a tenant's actors, or `None` if the cluster has never had another tenant. The id of a type that the
     /// node lacks reveals no tenant.
     pub fn own_ids(&self, tenant: Tenant) -> Option<BTreeSet<TypeId>> {

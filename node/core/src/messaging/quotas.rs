@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_actor::message::Header;
+use ringhold_actor::tenant::Tenant;
+use ringhold_cluster::state::Consumer;
 use ringhold_cluster::state::State;
 use ringhold_wire::frame::{DELAYED, FULL_LETTERS};
 use ringhold_wire::tls::DEFAULT_TENANT;
@@ -84,13 +86,25 @@ impl Router {
 
     /// Describes each full quota of the node's devices, and each paused device.
     pub(crate) fn quota_warnings(&self) -> Vec<String> {
+        self.quota_warnings_of(None)
+    }
+
+    /// Returns the age of a consumer's oldest unacknowledged event on this node.
+    pub(crate) fn lag_us(&self, of: &Consumer) -> u64 {
+        let now_us = self.network.wall_us();
+        self.routes.present().map(|device| device.dispatcher.lock().events().lag_us(of, now_us)).max().unwrap_or(0)
+    }
+
+    /// Like [`Router::quota_warnings`], optionally for one tenant.
+    pub(crate) fn quota_warnings_of(&self, only: Option<Tenant>) -> Vec<String> {
         let mut warnings = Vec::new();
         for device in self.routes.present() {
             let dispatcher = device.dispatcher.lock();
             let quotas = dispatcher.full_quotas(device.number);
             let is_paused = dispatcher.is_paused();
             drop(dispatcher);
-            warnings.extend(quotas.iter().map(|quota| self.warning(quota)));
+            let shown = quotas.iter().filter(|quota| only.is_none_or(|only| only.0 == quota.tenant));
+            warnings.extend(shown.map(|quota| self.warning(quota)));
             warnings.extend(is_paused.then(|| self.pause_text(device)));
         }
         warnings

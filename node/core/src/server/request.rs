@@ -82,6 +82,12 @@ pub(super) async fn request(
     });
     let mut response = match request {
         // These wait for nothing, so operators can diagnose a node whose other requests are all blocked.
+        Request::Health
+            if session.tenant() != Tenant::DEFAULT
+                && let Some(health) = shared.services().requests.tenant_health(session.tenant()) =>
+        {
+            Response::Health(health)
+        }
         Request::Status
         | Request::Devices
         | Request::Health

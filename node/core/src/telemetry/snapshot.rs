@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringhold_actor::message::payload_bytes_max;
+use ringhold_actor::schema::translated::is_translation;
 use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::link::TypeFigures;
 use ringhold_kernels::table::Slot;
@@ -66,12 +67,14 @@ fn sum_over_devices(router: &Router, counts: impl Fn(&Dispatcher) -> Vec<TypeFig
 pub(super) fn type_figures(router: &Router) -> Vec<(ActorType, TypeFigures, u64)> {
     let figures = sum_over_devices(router, Dispatcher::type_counts);
     let types = router.registry.types().iter().zip(figures);
+    let is_translated = router.registry.source_text().is_some_and(|source| is_translation(&source.text));
     types
         .map(|(t, figures)| {
             let about = ActorType {
                 type_id: t.type_id,
                 layout_hash: t.layout_hash,
                 schema: t.schema.clone(),
+                is_python: is_translated && router.registry.source_types().iter().any(|of| of.type_id == t.type_id),
                 actors: figures.actors,
                 handled: figures.handled,
                 faults: figures.faults,

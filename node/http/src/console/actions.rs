@@ -8,10 +8,10 @@ use ringhold_actor::suggest;
 use ringhold_client::client;
 use ringhold_client::client::admin::report::{self, deleted_replicas};
 use ringhold_client::client::admin::{
-    ClusterStatus, Grant, LetterFilter, Move, NodeNumber, Permission, Quota, Resilience, Tenant, check_settings,
-    check_tenant_name, letter_number,
+    ClusterStatus, DeadLetterList, Drained, Grant, Move, NodeNumber, Permission, Quota, Tenant, check_settings,
+    check_tenant_name,
 };
-use ringhold_client::client::dynamic::{DecodedLetter, check_other_tenant};
+use ringhold_client::client::dynamic::check_other_tenant;
 use ringhold_client::client::text::{Limit, bytes, count_limit, counted, number, size_limit, with_limits};
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::time::utc;
@@ -19,6 +19,7 @@ use ringhold_wire::tls::{DEFAULT_TENANT, SigningRequest, VALIDITY_YEARS, check_t
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::letters::{self, Selection};
 use super::{Console, cluster, principal};
 use crate::error::{Error, Kind};
 
@@ -62,14 +63,8 @@ pub enum Action {
     Revoke {
         serial: String,
     },
-    RetryLetter {
-        node: NodeNumber,
-        number: u64,
-    },
-    DropLetter {
-        node: NodeNumber,
-        number: u64,
-    },
+    RetryLetters(Selection),
+    DropLetters(Selection),
 }
 
 /// A checked action.
@@ -82,7 +77,7 @@ pub enum Task {
     RemoveTenant(String),
     Certificate { directory: PathBuf, grant: Grant, name: String },
     Revoke { serial: String, is_known: bool },
-    Letter { number: u64, retry: bool },
+    Letters { list: DeadLetterList, retry: bool },
 }
 
 pub struct Preview {
@@ -100,7 +95,7 @@ pub struct Preview {
 }
 
 impl Preview {
-    fn new(task: Task, title: String, effects: Vec<String>, arguments: &[&str]) -> Preview {
+    pub fn new(task: Task, title: String, effects: Vec<String>, arguments: &[&str]) -> Preview {
         let arguments = arguments.iter().map(|&text| text.into()).collect();
         Preview { task, title, effects, warnings: Vec::new(), arguments, token: None, nothing_to_do: false }
     }
@@ -133,8 +128,8 @@ impl Action {
             Action::RemoveTenant { name } => remove_tenant(console, name).await,
             Action::Certificate { role, tenant, name } => certificate(console, *role, tenant, name, token).await,
             Action::Revoke { serial } => revoke(console, serial).await,
-            Action::RetryLetter { node, number } => letter(console, *node, *number, true).await,
-            Action::DropLetter { node, number } => letter(console, *node, *number, false).await,
+            Action::RetryLetters(which) => letters::preview(&console.nodes, which, true, token).await,
+            Action::DropLetters(which) => letters::preview(&console.nodes, which, false, token).await,
         }
     }
 }
@@ -157,9 +152,11 @@ async fn drain(console: &Console, number: NodeNumber, undo: bool) -> Result<Prev
             Some("auto") => format!("the cluster moves its {shards} to other nodes, if they can take them"),
             _ => format!("the node keeps its {shards} until you rebalance"),
         },
-        Resilience::after(&status, &[], Some(number)).to_string(),
     ];
-    let preview = Preview::new(task, format!("Drain {named}"), effects, &["node", "drain", &which]);
+    let mut preview = Preview::new(task, format!("Drain {named}"), effects, &["node", "drain", &which]);
+    let left = Drained::predict(&status, &which, true)?.left;
+    let list = if left.is_fragile() { &mut preview.warnings } else { &mut preview.effects };
+    list.push(left.to_string());
     Ok(preview.unless(node.draining, "the node is draining already"))
 }
 
@@ -373,32 +370,10 @@ async fn revoke(console: &Console, serial: &str) -> Result<Preview, Error> {
     Ok(preview.unless(revoked.iter().any(|one| one.serial == serial), "the certificate is revoked already"))
 }
 
-async fn letter(console: &Console, node: NodeNumber, number: u64, retry: bool) -> Result<Preview, Error> {
-    console.nodes.list().get(&node).ok_or_else(|| no_node(node))?;
-    let filter = LetterFilter { numbers: Some(vec![number]), ..LetterFilter::default() };
-    let list = console.nodes.one(node, move |admin| {
-        let filter = filter.clone();
-        async move { Ok((admin.node_dead_letters(filter, 1).await?.letters, admin.actor_types().await?)) }
-    });
-    let (found, types) = list.await?;
-    let gone =
-        || Error::new(Kind::Conflict, format!("node {node} keeps no dead letter {number}: it may have been handled"));
-    let DecodedLetter { to, message, .. } = DecodedLetter::new(node, number, found.first().ok_or_else(gone)?, &types);
-    let (title, command, effect) = if retry {
-        ("Retry a dead letter", "retry", "is sent again")
-    } else {
-        ("Drop a dead letter", "drop", "is deleted permanently")
-    };
-    let number = letter_number(node, number);
-    let arguments = ["deadletter", command, "--yes", &number.to_string()];
-    let effects = vec![format!("the message {message} to {to} {effect}")];
-    Ok(Preview::new(Task::Letter { number, retry }, title.into(), effects, &arguments))
-}
-
 fn no_node(number: NodeNumber) -> Error {
     Error::invalid(format!("the cluster has no node {number}"))
 }
 
-fn bad_token() -> Error {
+pub fn bad_token() -> Error {
     Error::invalid("`token` must be the one that the preview has returned. Nothing was changed")
 }

@@ -1,4 +1,4 @@
-//! `/console/types`, `/console/busy` and `/console/letters`: the actors of all nodes, and their dead letters.
+//! `/console/types` and `/console/busy`: the actors of all nodes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -6,22 +6,17 @@ use std::sync::Arc;
 
 use ringhold_actor::registry::ACTOR_OVERHEAD_BYTES;
 use ringhold_client::client;
-use ringhold_client::client::Detail;
 use ringhold_client::client::admin::nodes::Nodes;
-use ringhold_client::client::admin::{ActorType, Busy, DeadLetter, NodeNumber};
-use ringhold_client::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
+use ringhold_client::client::admin::{ActorType, Busy, NodeNumber};
 use ringhold_wire::wire::BusyActor;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::keys::{Keys, Reported, with_key};
+use super::keys::{Keys, Reported};
 use super::{Answer, RECENT, silent_json};
-use crate::query::Query;
 
 const BUSY_SHOWN: u32 = 20;
-const LETTERS_SHOWN: u32 = 50;
-const LETTERS_MAX: u32 = 1_000;
 
 /// The last counts of the nodes, and when they came.
 pub type Earlier = Option<(Instant, BTreeMap<NodeNumber, Vec<ActorType>>)>;
@@ -79,59 +74,4 @@ pub async fn busy(nodes: &Arc<Nodes>) -> Answer {
         keys.describe(reported, json!({"tenant": tenant, "node": node, "device": device, "per_second": per_second}))
     });
     Ok(json!({"actors": actors.collect::<Value>(), "silent": silent_json(&busy)}))
-}
-
-pub async fn letters(nodes: &Arc<Nodes>, query: &Query) -> Answer {
-    let given = |name| query.text(name).filter(|text| !text.is_empty());
-    let parse = |text: &str| {
-        text.parse().ok().filter(|limit| *limit <= LETTERS_MAX).ok_or(format!("write a number up to {LETTERS_MAX}"))
-    };
-    let limit = query.value("limit", parse)?.unwrap_or(LETTERS_SHOWN);
-    let reason = given("reason").map(parse_reason).transpose()?;
-    let types = types_of_any(nodes).await?;
-    let filter = letter_filter(given("type"), reason, &types)?;
-    let list = nodes.each(move |admin| {
-        let filter = filter.clone();
-        async move {
-            let found = admin.node_dead_letters(filter, limit).await?;
-            let details = admin.letter_details(admin.client().welcome().number, &found.letters).await;
-            // The nodes may run different versions of a type.
-            let types = if found.letters.is_empty() { Vec::new() } else { admin.actor_types().await? };
-            Ok((found, details, types))
-        }
-    });
-    let found = list.await.at_least_one()?;
-    let mut all: Vec<_> = found
-        .answered
-        .iter()
-        .flat_map(|(node, (found, ..))| found.letters.iter().map(|letter| (*node, letter)))
-        .collect();
-    all.sort_by_key(|(node, letter)| Reverse((letter.at_us, *node, letter.number)));
-    let letters = all.into_iter().take(limit as usize).map(|(node, letter)| {
-        let (_, details, types) = &found.answered[&node];
-        letter_json(node, letter, &details.get(&letter.number).cloned().unwrap_or_default(), types)
-    });
-    Ok(json!({
-        "matching": found.answered.values().map(|(found, ..)| found.matching).sum::<u64>(),
-        "letters": letters.collect::<Value>(),
-        "silent": silent_json(&found),
-    }))
-}
-
-fn letter_json(node: NodeNumber, letter: &DeadLetter, detail: &Detail, types: &[ActorType]) -> Value {
-    let DecodedLetter { json, from, key, why, .. } =
-        DecodedLetter::with_detail(node, letter.number, letter, detail, types);
-    let value = json!({
-        "node": node,
-        "number": letter.number,
-        "at_us": letter.at_us,
-        "reason": json["reason"],
-        "explanation": why,
-        "type": json["to"]["type"],
-        "from": from,
-        "message": json["message"],
-        "device": letter.device,
-        "can_retry": !json["message"].is_null(),
-    });
-    with_key(&key, value)
 }

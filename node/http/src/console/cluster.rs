@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use ringhold_client::client::admin::health::{self, Problem};
 use ringhold_client::client::admin::nodes::{Answers, Nodes};
-use ringhold_client::client::admin::report::{self, NodeLatencies};
+use ringhold_client::client::admin::report::{self, NodeLatencies, node_name};
 use ringhold_client::client::admin::{Balance, ClusterStatus, Device, Health, Move, Node, NodeNumber, Owned, Status};
 use ringhold_client::client::dynamic::ranges_json;
-use ringhold_client::client::text::{counted, explain, number};
+use ringhold_client::client::text::{explain, number};
 use ringhold_client::client::{Code, Error};
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::time::utc;
 use ringhold_wire::tls::{Permission, Principal};
-use ringhold_wire::wire::Severity;
 use ringhold_wire::wire::admin::LEASE;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -92,7 +92,7 @@ pub async fn overview(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
         "other_tenants": other_tenants.unwrap_or_default(),
         "limited": limited,
         "outage": outage.as_ref().map(|(what, remedy)| json!({"what": what, "remedy": sentence(remedy)})),
-        "problems": sample.problems(&earlier.owners, outage.is_some(), nodes.options().identity.expires_s()),
+        "problems": sample.problems(nodes.options().identity.expires_s()),
         "nodes": cluster.nodes.iter().map(|node| sample.node(node)).collect::<Value>(),
         "devices": cluster.devices.iter().map(|device| sample.device(device)).collect::<Value>(),
         "owners": owners.collect::<Value>(),
@@ -214,60 +214,20 @@ impl Sample {
         Some((what, remedy))
     }
 
-    /// Lists silent nodes, other errors and warnings. Most come from the same checks as `ringhold health`.
-    fn problems(&self, owners: &[Owned], is_outage: bool, expires_s: Option<u64>) -> Value {
-        // Each problem comes with the node that it concerns, if there is one.
-        let mut errors: Vec<(String, Option<NodeNumber>)> =
-            report::verdict(&self.cluster, None).reasons.into_iter().map(|reason| (reason, None)).collect();
-        let (mut silent, mut warnings) = (Vec::new(), Vec::new());
-        for node in &self.cluster.nodes {
-            let named = node_name(node);
-            if self.health.silent.contains_key(&node.number) {
-                let text = format!(
-                    "{named} does not answer at {}. Restart it, or remove it with `ringhold node remove {}` if it is \
-                     permanently lost",
-                    node.address, node.number
-                );
-                silent.push((text, Some(node.number)));
-            }
-            for finding in self.health.answered.get(&node.number).iter().flat_map(|health| &health.findings) {
-                // A problem that every node reports belongs to the cluster, and not to any of them.
-                let answered = &self.health.answered;
-                let is_common = answered.len() > 1 && answered.values().all(|other| other.findings.contains(finding));
-                let (severity, text) = finding;
-                let problem = if is_common {
-                    (format!("{text} (reported by all nodes)"), None)
-                } else {
-                    (format!("{named}: {text}"), Some(node.number))
-                };
-                let is_error = matches!(severity, Severity::Error) || (is_common && is_outage);
-                let list: &mut Vec<_> = if is_error { &mut errors } else { &mut warnings };
-                if !list.contains(&problem) {
-                    list.push(problem);
-                }
-            }
-        }
-        if let shards @ 1.. = unowned_shards(owners) {
-            errors.push((
-                format!("no device owns {}: `ringhold cluster plan` shows why", counted(shards, "shard")),
-                None,
-            ));
-        }
+    /// Lists the problems of `ringhold health cluster`, and the expiry of the console's own certificate.
+    fn problems(&self, expires_s: Option<u64>) -> Value {
+        let answered = self.health.answered.iter().map(|(node, health)| (*node, Ok(health.clone())));
+        let silent = self.health.silent.iter().map(|(node, why)| (*node, Err(why.to_string())));
+        let mut problems = health::problems(&self.cluster, Some(&self.balance), &answered.chain(silent).collect());
         let now_s = RealNetwork.wall_us() / 1_000_000;
         if let Some(expires_s) = expires_s.filter(|expires_s| *expires_s < now_s + EXPIRY_WARNING_S) {
             let expires = utc(expires_s * 1_000_000);
-            warnings.push((format!("the console's certificate expires at {expires} UTC: issue another"), None));
+            let text = format!("the console's certificate expires at {expires} UTC: issue another");
+            problems.push(Problem { is_error: false, text, node: None });
         }
-        let errors = silent.iter().chain(&errors).map(|problem| ("error", problem));
-        let all = errors.chain(warnings.iter().map(|problem| ("warning", problem)));
-        all.map(|(severity, (text, node))| json!({"severity": severity, "text": sentence(text), "node": node}))
-            .collect()
+        let describe = |Problem { is_error, text, node }| json!({"severity": if is_error { "error" } else { "warning" }, "text": sentence(&text), "node": node});
+        problems.into_iter().map(describe).collect()
     }
-}
-
-/// Names a node as all pages do.
-fn node_name(node: &Node) -> String {
-    format!("node {} ({})", node.number, node.name)
 }
 
 fn unowned_shards(owners: &[Owned]) -> u64 {

@@ -9,6 +9,7 @@ mod audit;
 mod cluster;
 mod files;
 mod keys;
+mod letters;
 mod operate;
 mod program;
 mod recent;
@@ -87,7 +88,10 @@ pub async fn answer(caller: &Caller, mut request: Request, path: &[&str]) -> Res
     if request.method() != method && (request.method(), &method) != (&Method::HEAD, &Method::GET) {
         return Err(Error::method(request.method(), allowed));
     }
-    let query = Query::parse(request.uri(), if path == ["letters"] { &["type", "reason", "limit"] } else { &[] })?;
+    let query = Query::parse(
+        request.uri(),
+        if path == ["letters"] { &["type", "reason", "cause", "before", "limit"] } else { &[] },
+    )?;
     nodes.keep_alive(caller.cluster.session().map(|session| session.client.clone()))?;
     let value = match path {
         ["cluster"] => console.cluster.0.get(SHARED_FOR, cluster::overview(nodes, &console.cluster.1)).await,
@@ -97,7 +101,7 @@ pub async fn answer(caller: &Caller, mut request: Request, path: &[&str]) -> Res
         ["slow"] => console.slow.get(SHARED_FOR, recent::answer(nodes, SlowAsks)).await,
         ["traces"] => console.traces.get(SHARED_FOR, recent::answer(nodes, Traces)).await,
         ["traces", id] => recent::answer(nodes, Trace(recent::trace_id(id)?)).await,
-        ["letters"] => actors::letters(nodes, &query).await,
+        ["letters"] => letters::list(nodes, &query).await,
         ["events"] => audit::events(nodes).await,
         ["issued"] => audit::issued(nodes).await,
         ["program"] => program::revisions(nodes).await,

@@ -2,13 +2,14 @@
 //!
 //! An action runs in a separate task with a dedicated connection, so it continues if the page is closed.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use ringhold_client::client::Code;
-use ringhold_client::client::admin::{Admin, CertificateRequest, LetterFilter, Permission, Setting};
+use ringhold_client::client::admin::{Admin, CertificateRequest, Grant, Permission, Setting, backup};
 use ringhold_client::client::text::{explain, migration};
 use ringhold_wire::network::joined;
 use ringhold_wire::wire::admin::{LEASE, STATE_VERSION};
@@ -16,11 +17,12 @@ use serde_json::{Value, json};
 
 use super::actions::{self, Action, Task};
 use super::cluster::{self, sentence};
-use super::{Answer, Console, principal};
+use super::{Answer, Console, letters, principal};
 use crate::error::{Error, Kind};
 
 /// The timeout for each request of a backup. Its preview shows the same `--deadline`.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
+const BACKUPS_SHOWN: usize = 10;
 
 pub async fn overview(console: &Console) -> Answer {
     let nodes = &console.nodes;
@@ -36,6 +38,8 @@ pub async fn overview(console: &Console) -> Answer {
         json!({"name": name, "value": value, "about": about, "rule": rule, "fixed": fixed})
     });
     let own = principal(nodes)?;
+    let folder = (own.grant == Grant::new(Permission::Operate)).then(|| console.folder.clone());
+    let backups = joined(tokio::task::spawn_blocking(move || folder.as_deref().map(backups).unwrap_or_default())).await;
     Ok(json!({
         "settings": settings.collect::<Value>(),
         "tenants": tenants,
@@ -47,8 +51,20 @@ pub async fn overview(console: &Console) -> Answer {
             "serial": hex::encode(&own.serial),
             "expires_s": nodes.options().identity.expires_s(),
         },
+        "backups": backups,
         "files": console.folder.display().to_string(),
     }))
+}
+
+/// Lists the newest complete backups in a directory.
+fn backups(folder: &Path) -> Vec<Value> {
+    let made = |path: PathBuf| {
+        let written = fs::metadata(path.join(backup::CONTENTS)).and_then(|contents| contents.modified()).ok()?;
+        Some((written.duration_since(UNIX_EPOCH).ok()?.as_micros() as u64, path.display().to_string()))
+    };
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let found: BTreeSet<_> = entries.filter_map(|entry| made(entry.path())).collect();
+    found.into_iter().rev().take(BACKUPS_SHOWN).map(|(at_us, path)| json!({"path": path, "at_us": at_us})).collect()
 }
 
 pub async fn preview(console: &Console, name: &str, body: &str) -> Answer {
@@ -84,13 +100,34 @@ pub async fn run(console: &Console, name: &str, body: &str) -> Answer {
         let _running = running;
         execute(&admin, task).await
     });
-    Ok(json!({"said": sentences(&joined(outcome).await?)}))
+    let Outcome { said, problems } = joined(outcome).await?;
+    Ok(json!({"said": sentences(&said), "problems": sentences(&problems)}))
+}
+
+/// The result of an action, with a sentence on each line.
+pub struct Outcome {
+    pub said: String,
+    /// Where the action has missed its aim, or leaves a risk.
+    pub problems: String,
+}
+
+impl Outcome {
+    pub fn of(said: String) -> Outcome {
+        Outcome { said, problems: String::new() }
+    }
 }
 
 /// Runs a task, and describes its outcome.
-async fn execute(admin: &Admin, task: Task) -> Result<String, Error> {
-    Ok(match task {
-        Task::Drain { node, undo: false } => admin.drain(&node.to_string()).await?.to_string(),
+async fn execute(admin: &Admin, task: Task) -> Result<Outcome, Error> {
+    Ok(Outcome::of(match task {
+        Task::Drain { node, undo: false } => {
+            let drained = admin.drain(&node.to_string()).await?;
+            let text = drained.to_string();
+            match text.split_once('\n').filter(|_| drained.left.is_fragile()) {
+                Some((said, problems)) => return Ok(Outcome { said: said.into(), problems: problems.into() }),
+                None => text,
+            }
+        }
         Task::Drain { node, undo: true } => admin.undrain(&node.to_string()).await?.to_string(),
         Task::Migrate(moves) if moves.is_empty() => "there is nothing to move".into(),
         Task::Migrate(moves) => match admin.migrate_all(&moves, |_, _| ()).await {
@@ -127,17 +164,8 @@ async fn execute(admin: &Admin, task: Task) -> Result<String, Error> {
             let doubt = if is_known { "" } else { actions::UNKNOWN_SERIAL };
             format!("{serial} is no longer accepted\n{doubt}")
         }
-        Task::Letter { number, retry } => {
-            let filter = LetterFilter { numbers: Some(vec![number]), ..LetterFilter::default() };
-            let list = admin.dead_letters(&filter, 0).await?;
-            let outcome =
-                if retry { admin.retry_dead_letters(&list).await? } else { admin.drop_dead_letters(&list).await? };
-            if !outcome.is_complete() {
-                return Err(Error::coded(Code::Conflict, outcome.to_string()));
-            }
-            outcome.to_string()
-        }
-    })
+        Task::Letters { list, retry } => return letters::execute(admin, &list, retry).await,
+    }))
 }
 
 /// A new directory that only this user can read. Dropping it removes the directory if nothing was written.
@@ -171,7 +199,7 @@ impl Drop for Reserved<'_> {
 }
 
 fn sentences(text: &str) -> Vec<String> {
-    text.lines().map(sentence).collect()
+    text.lines().filter(|line| !line.is_empty()).map(sentence).collect()
 }
 
 /// Quotes an argument as a shell needs it.

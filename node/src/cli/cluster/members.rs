@@ -8,13 +8,23 @@ use crate::cli::Globals;
 use crate::cli::connect;
 use crate::cli::output::{Output, counted};
 use crate::client::admin::report::is_silent;
-use crate::client::admin::{Resilience, find_node};
+use crate::client::admin::{Drained, Resilience, find_node};
 use crate::exit::{self, Failure};
 
 pub fn drain(globals: &Globals, which: &str, draining: bool, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {
         let drained = if draining { admin.drain(which).await? } else { admin.undrain(which).await? };
         output.result(&drained, || format!("{drained}\n"));
+        Ok(exit::OK)
+    })
+}
+
+pub fn check_drain(globals: &Globals, which: &str, output: Output) -> Result<u8, Failure> {
+    connect::run(globals, async |admin| {
+        let drained = Drained::predict(&admin.status().await?, which, true)?;
+        let Drained { node, shards, left, .. } = &drained;
+        let shards = counted((*shards).into(), "shard");
+        output.result(&drained, || format!("node {node} would give up {shards}; nothing was changed\n{left}\n"));
         Ok(exit::OK)
     })
 }

@@ -1,7 +1,6 @@
 //! `cluster`, and the commands of `node` that change the cluster.
 
-pub mod balance;
-mod disks;
+mod balance;
 mod members;
 mod shards;
 pub mod tenant;
@@ -29,7 +28,7 @@ use crate::config::Config;
 use crate::exit::{self, Failure};
 use crate::node::{Storage, found};
 use crate::source::BuiltIn;
-pub use members::{drain, remove};
+pub use members::{check_drain, drain, remove};
 use ringhold_node::device::topology;
 use ringhold_node::runtime::time::utc;
 use shards::{migrate, plan, rebalance, shards};

@@ -173,6 +173,7 @@ impl scripted::Script for Script {
             Request::Inspect { .. } => Response::Failed(Failed::new(Reason::NoActor, Reason::NoActor.to_string())),
             Request::DeadLetters { filter, limit } => {
                 let letter = DeadLetter {
+                    tenant: None,
                     number: 7,
                     at_us: 3_723_004_000,
                     device: "cpu0".into(),
@@ -243,7 +244,15 @@ impl scripted::Script for Script {
 }
 
 fn actor_type(schema: Schema) -> ActorType {
-    ActorType { type_id: schema.type_id(), layout_hash: schema.layout_hash(), schema, actors: 1, handled: 2, faults: 0 }
+    ActorType {
+        type_id: schema.type_id(),
+        layout_hash: schema.layout_hash(),
+        schema,
+        is_python: false,
+        actors: 1,
+        handled: 2,
+        faults: 0,
+    }
 }
 
 /// A running server with a directory of certificates.

@@ -27,9 +27,15 @@ impl Script for Refuser {
         let schema = account::Actor::schema();
         let (type_id, layout_hash) = (schema.type_id(), schema.layout_hash());
         Some(match request {
-            Request::ActorTypes => {
-                Response::ActorTypes(vec![ActorType { type_id, layout_hash, schema, actors: 0, handled: 0, faults: 0 }])
-            }
+            Request::ActorTypes => Response::ActorTypes(vec![ActorType {
+                type_id,
+                layout_hash,
+                schema,
+                is_python: false,
+                actors: 0,
+                handled: 0,
+                faults: 0,
+            }]),
             Request::Inspect { key, .. } => Response::Failed(refusals().swap_remove(key.0 as usize).0),
             _ => Response::Failed(Failed::new(Code::InvalidRequest, "the script has no answer")),
         })

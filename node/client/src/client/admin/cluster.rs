@@ -24,8 +24,25 @@ pub struct Drained {
     pub draining: bool,
     /// How many shards the node still owns.
     pub shards: u32,
-    /// The failures that the cluster tolerates from now on.
+    /// The copies that remain, and the failures that the cluster tolerates from now on.
     pub left: Resilience,
+}
+
+impl Drained {
+    /// Predicts the result for a node, given by number or name.
+    ///
+    /// # Errors
+    /// If there is no such node, or its drain could never end.
+    #[doc(hidden)]
+    pub fn predict(status: &ClusterStatus, node: &str, draining: bool) -> Result<Drained, Error> {
+        let &Node { number: node, shards, .. } = find_node(status, node)?;
+        if draining && shards > 0 && status.nodes.iter().all(|other| other.draining || other.number == node) {
+            let remedy = "Add a node, or end another drain with `ringhold node drain NODE --undo`";
+            let why = format!("cannot drain node {node}: no other node could take its shards. {remedy}");
+            return Err(crate::client::refusal(crate::client::Code::Conflict, why));
+        }
+        Ok(Drained { node, draining, shards, left: Resilience::after(status, &[], draining.then_some(node)) })
+    }
 }
 
 /// The tenants of a cluster.
@@ -92,10 +109,9 @@ impl Admin {
     }
 
     async fn set_draining(&self, node: &str, draining: bool) -> Result<Drained, Error> {
-        let status = self.status().await?;
-        let &Node { number: node, shards, .. } = find_node(&status, node)?;
-        self.change(Request::Drain { node, draining }).await?;
-        Ok(Drained { node, draining, shards, left: Resilience::after(&status, &[], draining.then_some(node)) })
+        let drained = Drained::predict(&self.status().await?, node, draining)?;
+        self.change(Request::Drain { node: drained.node, draining }).await?;
+        Ok(drained)
     }
 
     /// Removes a node that owns no shards. The node can return only as a new one.

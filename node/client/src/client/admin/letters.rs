@@ -52,6 +52,12 @@ impl DeadLetterList {
         self.schemas.get(&layout_hash)?.as_ref()
     }
 
+    /// Returns the number of the newest match on each node that has one.
+    #[doc(hidden)]
+    pub fn newest(&self) -> BTreeMap<NodeNumber, u64> {
+        self.matches.iter().filter_map(|(node, (filter, _))| Some((*node, filter.newest?))).collect()
+    }
+
     /// Returns the line and the cause of the fault that made one of these letters, as far as they are known.
     pub fn detail(&self, listed: &ListedLetter) -> Detail {
         self.details
@@ -114,9 +120,30 @@ impl Admin {
 
     /// Lists the newest `limit` dead letters of all nodes that match a filter. Of the nodes, only the connected one must answer.
     pub async fn dead_letters(&self, filter: &LetterFilter, limit: u32) -> Result<DeadLetterList, Error> {
+        self.list_letters(self.filters_by_node(filter), limit).await
+    }
+
+    /// Like [`Admin::dead_letters`], for the letters of these nodes, each up to its number there.
+    #[doc(hidden)]
+    pub async fn dead_letters_up_to(
+        &self,
+        filter: &LetterFilter,
+        newest: &BTreeMap<NodeNumber, u64>,
+        limit: u32,
+    ) -> Result<DeadLetterList, Error> {
+        let bounded = |(node, filter)| Some((node, LetterFilter { newest: Some(*newest.get(&node)?), ..filter }));
+        self.list_letters(self.filters_by_node(filter).into_iter().filter_map(bounded).collect(), limit).await
+    }
+
+    async fn list_letters(
+        &self,
+        filters: BTreeMap<NodeNumber, LetterFilter>,
+        limit: u32,
+    ) -> Result<DeadLetterList, Error> {
+        let named: usize = filters.values().filter_map(|filter| filter.numbers.as_ref()).map(Vec::len).sum();
         let table = self.client.welcome().owners.version;
         let (own, mut asked) = (self.client.welcome().number, JoinSet::new());
-        for (node, filter) in self.filters_by_node(filter) {
+        for (node, filter) in filters {
             // A silent node must not use up the budget.
             let admin = self.within(self.time_left());
             asked.spawn(async move {
@@ -151,8 +178,7 @@ impl Admin {
                 entry.insert(self.schema(Some(listed.node), layout_hash).await);
             }
         }
-        let named: BTreeSet<&u64> = filter.numbers.iter().flatten().collect();
-        list.not_kept = (named.len() as u64).saturating_sub(list.matching);
+        list.not_kept = (named as u64).saturating_sub(list.matching);
         Ok(list)
     }
 

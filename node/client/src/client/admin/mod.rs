@@ -41,6 +41,8 @@ mod certificates;
 mod cluster;
 #[doc(hidden)]
 pub mod deploy;
+#[doc(hidden)]
+pub mod health;
 mod letters;
 #[doc(hidden)]
 pub mod nodes;
@@ -51,7 +53,6 @@ pub mod report;
 mod resilience;
 mod shards;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -187,12 +188,6 @@ impl Admin {
     #[doc(hidden)]
     pub async fn stored_messages(&self, of: TypeId) -> Result<u64, Error> {
         call_cluster!(self, admin::Request::StoredMessages(of), admin::Response::StoredMessages(count) => count)
-    }
-
-    /// Returns the devices that own shards and do not run, each with the cause.
-    #[doc(hidden)]
-    pub async fn stopped_devices(&self) -> Result<BTreeMap<DeviceNumber, String>, Error> {
-        call_cluster!(self, admin::Request::StoppedDevices, admin::Response::StoppedDevices(devices) => devices)
     }
 
     /// Returns the client's tenant, and the other tenants that it may name.

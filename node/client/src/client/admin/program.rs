@@ -1,8 +1,8 @@
 //! Reads the cluster's program.
 
 use ringhold_wire::time::utc;
-use ringhold_wire::wire::admin;
 use ringhold_wire::wire::program::{Program, Revision, RevisionSource, RevisionType};
+use ringhold_wire::wire::{admin, python};
 use serde_json::{Value, json};
 
 use super::{Admin, Error};
@@ -26,6 +26,7 @@ pub fn program_json(program: &Program) -> Value {
     let with_nodes = |revision: &Revision| {
         let mut value = revision_json(revision);
         value["nodes"] = nodes_of(program, revision).into();
+        value["rollback_to"] = rollback_to(program, revision).into();
         value
     };
     json!({"current": program.current, "deployed": program.is_deployed, "revisions": program.revisions.iter().map(with_nodes).collect::<Value>()})
@@ -34,8 +35,17 @@ pub fn program_json(program: &Program) -> Value {
 /// Describes a revision, and adds its text.
 pub fn source_json(source: &RevisionSource) -> Value {
     let mut value = revision_json(&source.revision);
+    value["file"] = python::shown_name(&source.revision.file, &source.text).into();
     value["source"] = source.text.as_str().into();
     value
+}
+
+/// Returns the first of the kept revisions whose text a revision has restored.
+pub fn rollback_to(program: &Program, revision: &Revision) -> Option<u32> {
+    let mut earlier = program.revisions.iter().take_while(|earlier| earlier.number < revision.number);
+    // Deploying the file that the nodes run already is no return.
+    let is_change = earlier.clone().last().is_some_and(|previous| previous.sha256 != revision.sha256);
+    earlier.find(|earlier| is_change && earlier.sha256 == revision.sha256).map(|earlier| earlier.number)
 }
 
 /// Returns the names of the nodes that run a revision.

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use ringhold_actor::histogram::Counts;
 use ringhold_actor::tenant::TENANTS_MAX;
-use ringhold_wire::voters;
-use ringhold_wire::wire::Verdict;
-use ringhold_wire::wire::admin::{Balance, Balancing, Device, Node, NodeShare, Role, Status};
+use ringhold_wire::wire::admin::{Node, NodeShare, Status};
 
 use super::{Latencies, NodeNumber};
 use crate::client::text::{counted, number, span};
@@ -27,6 +25,11 @@ pub fn setting<'a>(status: &'a Status, name: &str) -> Option<&'a str> {
     status.settings.iter().find(|setting| setting.name == name).map(|setting| setting.value.as_str())
 }
 
+/// Names a node in a sentence.
+pub fn node_name(node: &Node) -> String {
+    format!("node {} ({})", node.number, node.name)
+}
+
 /// Describes whether a node is up, and whether it is draining.
 pub fn node_state(node: &Node) -> String {
     let heard = match node.heard_ms {
@@ -44,61 +47,6 @@ pub fn unreachable_shards(status: &Status) -> u32 {
     let knows = status.nodes.iter().any(|node| node.heard_ms.is_some());
     let silent = status.nodes.iter().filter(|node| node.heard_ms.map_or(knows, |ago| ago >= SILENT_MS));
     silent.map(|node| node.shards).sum()
-}
-
-/// Checks that the cluster has a quorum and all its voters, that all shards are reachable, and that no node has far more than
-/// its share.
-pub fn verdict(status: &Status, balance: Option<&Balance>) -> Verdict {
-    let mut reasons = Vec::new();
-    if !status.agreed {
-        reasons.push(format!("no quorum of the voters agrees: {}", status.why_not));
-    }
-    reasons.extend(missing_voters(status));
-    let away = unreachable_shards(status);
-    if away > 0 {
-        reasons.push(format!("{} of silent nodes cannot be reached", counted(away.into(), "shard")));
-    }
-    let is_active = |balancing: &Balancing| {
-        balancing.auto && (balancing.moving.is_some() || !balancing.planned.is_empty() || balancing.waits.is_some())
-    };
-    if let Some(balance) = balance.filter(|balance| !balance.balancing.as_ref().is_some_and(is_active)) {
-        reasons.extend(balance.shares.iter().filter(|share| share.is_far_over).map(|share| over_share(status, share)));
-    }
-    Verdict { ok: reasons.is_empty(), reasons }
-}
-
-/// Describes the shards whose devices do not run. Omits the shards of silent nodes if [`verdict`] reports them.
-#[doc(hidden)]
-pub fn stopped_shards(status: &Status, stopped: &BTreeMap<u16, String>) -> Vec<String> {
-    let is_reported = |node: &Node| unreachable_shards(status) > 0 && is_silent(node);
-    let describe = |device: &Device| {
-        let why = stopped.get(&device.number)?;
-        let node = status.nodes.iter().find(|node| node.number == device.node).filter(|node| !is_reported(node))?;
-        Some(format!(
-            "device `{}` of node {} ({}) owns {}, and does not run: {why}",
-            device.name,
-            node.number,
-            node.name,
-            counted(device.shards.into(), "shard")
-        ))
-    };
-    status.devices.iter().filter_map(describe).collect()
-}
-
-/// Describes the members that do not vote yet, if the cluster has fewer voters than it should.
-fn missing_voters(status: &Status) -> Option<String> {
-    let (voting, others): (Vec<_>, Vec<_>) =
-        status.nodes.iter().partition(|node| matches!(node.role, Role::Voter | Role::Leader));
-    let spare: Vec<String> =
-        others.iter().filter(|node| !node.draining).map(|node| format!("`{}`", node.name)).collect();
-    let wanted = voters::wanted(voting.len(), spare.len(), setting(status, "voters_max")?.parse().ok()?);
-    (voting.len() < wanted).then(|| {
-        format!(
-            "the cluster has {} of the {wanted} voters that it should have: nodes {} vote once they answer and have caught up",
-            voting.len(),
-            spare.join(", ")
-        )
-    })
 }
 
 /// Describes a node that has more shards than its share.

@@ -22,6 +22,10 @@ pub struct Resilience {
     pub single_copies: Vec<DeviceNumber>,
     /// Whether too few nodes answer for the setting `min_copies`.
     pub commits_wait: bool,
+    /// How many copies of each actor remain: one on each node that answers and is not draining, up to `copies_wanted`.
+    pub copies: usize,
+    /// The setting `replication_factor`.
+    pub copies_wanted: usize,
 }
 
 impl Resilience {
@@ -48,7 +52,10 @@ impl Resilience {
         let has_one_replica = |device: &&Device| {
             device.shards > 0 && device.in_sync.iter().filter(|node| !removed.contains(node)).count() <= 1
         };
+        let copies_wanted = number("replication_factor").unwrap_or(1) as usize;
         Resilience {
+            copies: copies_wanted.min(answering).max(1),
+            copies_wanted,
             voters: voters.len(),
             voters_up,
             may_fail: voters_up.saturating_sub(voters.len() / 2 + 1),
@@ -56,10 +63,22 @@ impl Resilience {
             commits_wait: answering < min_copies.min(serving().count()),
         }
     }
+
+    /// Returns whether one failed node can make actors unavailable.
+    pub fn is_fragile(&self) -> bool {
+        self.copies < 2 || self.may_fail == 0
+    }
 }
 
 impl fmt::Display for Resilience {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.copies {
+            1 => writeln!(
+                f,
+                "Only one copy of each actor remains: it is unavailable while its node is down, and lost with that disk"
+            )?,
+            copies => writeln!(f, "{copies} copies of each actor remain")?,
+        }
         match self.voters {
             1 => write!(f, "From then on, one node votes")?,
             voters => write!(f, "From then on, {voters} nodes vote")?,
@@ -70,6 +89,7 @@ impl fmt::Display for Resilience {
         match (self.voters, self.may_fail) {
             (1, _) => write!(f, ": if it fails, the cluster stops")?,
             (_, 0) => write!(f, ": if one of these fails, the cluster stops")?,
+            (_, n) if self.copies == 1 => write!(f, ": the quorum survives the loss of {n} of these")?,
             (_, 1) => write!(f, ": the cluster continues if one of these fails")?,
             (_, n) => write!(f, ": the cluster continues if {n} of these fail")?,
         }
@@ -93,8 +113,8 @@ impl fmt::Display for Resilience {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::admin::Node;
     use crate::client::admin::report::SILENT_MS;
+    use crate::client::admin::{Node, Setting};
 
     #[test]
     fn the_effect_of_a_removal_is_predicted() {
@@ -127,5 +147,18 @@ mod tests {
         assert_eq!(left(&status, &[]), (3, 2, 0, vec![]));
         let text = Resilience::after(&status, &[], None).to_string();
         assert!(text.contains("3 nodes vote, of which 2 answer: if one of these fails, the cluster stops"), "{text}");
+    }
+
+    #[test]
+    fn a_second_drain_among_three_nodes_leaves_one_copy() {
+        let node = |number| Node { number, role: Role::Voter, heard_ms: Some(0), ..Node::default() };
+        let settings = vec![Setting { name: "replication_factor".into(), value: "2".into(), ..Setting::default() }];
+        let mut status = ClusterStatus { nodes: (1..=3).map(node).collect(), settings, ..ClusterStatus::default() };
+        let first = Resilience::after(&status, &[], Some(3));
+        assert!(first.to_string().starts_with("2 copies of each actor remain\n"), "{first}");
+        status.nodes[2].draining = true;
+        let second = Resilience::after(&status, &[], Some(2));
+        let text = second.to_string();
+        assert!(second.is_fragile() && text.starts_with("Only one copy") && !text.contains("continues"), "{text}");
     }
 }

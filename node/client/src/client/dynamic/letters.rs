@@ -93,6 +93,7 @@ impl DecodedLetter {
                 "sent_us": letter.hlc.us(),
                 "reason": reason_word(letter.reason),
                 "device": letter.device,
+                "tenant": letter.tenant,
                 "to": id(receiver, &to),
                 "from": id(sender, &from),
                 "message": message,

@@ -10,7 +10,7 @@ mod supervisor;
 use ringhold_actor::id::{FullKey, Key};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::message::payload_bytes_max;
-use ringhold_actor::schema::{Schema, Type};
+use ringhold_actor::schema::{Field, Schema, Type};
 use ringhold_actor::suggest;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
 use ringhold_wire::wire::TypeVersions;
@@ -170,6 +170,7 @@ pub fn type_json(found: &ActorType, version: Option<u32>) -> Value {
         "type_id": format!("0x{:08x}", found.type_id.0),
         "layout_hash": format!("{:016x}", found.layout_hash),
         "version": version,
+        "language": if found.is_python { "python" } else { "rust" },
         "key": schema.key_type().to_string(),
         "state_bytes": schema.state.size(),
         "message_bytes": schema.message.size(),
@@ -178,11 +179,41 @@ pub fn type_json(found: &ActorType, version: Option<u32>) -> Value {
         "actors": found.actors,
         "handled": found.handled,
         "faults": found.faults,
-        "state": schema.state,
-        "message": schema.message,
-        "reply": schema.reply,
+        "state": layout_json(&schema.state),
+        "message": layout_json(&schema.message),
+        "reply": layout_json(&schema.reply),
         "examples": examples(schema).iter().filter_map(|text| serde_json::from_str(text).ok()).collect::<Vec<Value>>(),
     })
+}
+
+/// Describes a type. Each field with a default also has it as a value in JSON.
+fn layout_json(of: &Type) -> Value {
+    fn add_to_fields(fields: &[Field], described: &mut Value) {
+        for (index, field) in fields.iter().enumerate() {
+            let described = &mut described["fields"][index];
+            add_defaults(&field.ty, &mut described["ty"]);
+            if field.default.is_some() {
+                let mut bytes = vec![0; field.ty.size()];
+                field.write_initial(&mut bytes);
+                described["default_value"] = json::from_bytes(&field.ty, &bytes, &type_names(&[])).into();
+            }
+        }
+    }
+    fn add_defaults(of: &Type, described: &mut Value) {
+        match of {
+            Type::Array(item, _) => add_defaults(item, &mut described["Array"][0]),
+            Type::Struct(of) => add_to_fields(&of.fields, &mut described["Struct"]),
+            Type::Enum(of) => {
+                for (index, variant) in of.variants.iter().enumerate() {
+                    add_to_fields(&variant.fields, &mut described["Enum"]["variants"][index]);
+                }
+            }
+            _ => {}
+        }
+    }
+    let mut described = json!(of);
+    add_defaults(of, &mut described);
+    described
 }
 
 /// Replaces the actor's name in an error.

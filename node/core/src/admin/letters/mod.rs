@@ -16,7 +16,8 @@ use ringhold_actor::message::Reason;
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::jobs::Jobs;
 use ringhold_storage::dead_letters::{self, DeadLetter, Filter, Listed, Removal};
-use ringhold_wire::wire::{self, Code, DeadLetters, Failed, LetterFilter, LetterStrike};
+use ringhold_wire::tls::DEFAULT_TENANT;
+use ringhold_wire::wire::{self, Code, DeadLetters, Detail, Failed, LetterFilter, LetterStrike};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -111,7 +112,12 @@ impl Letters {
         let Listed { numbers, mut letters } = self.read(filter.clone(), limit).await?;
         let mut places: Vec<(u64, Place)> = numbers.into_iter().map(|number| (number, Place::Store)).collect();
         for device in self.router.routes.present() {
-            let numbers = device.dispatcher.lock().letters().find(&filter);
+            let mut numbers = device.dispatcher.lock().letters().find(&filter);
+            if let Some(takes) = &filter.content {
+                // The lock is held for one letter at a time.
+                let read = |number| device.dispatcher.lock().letters().get(number);
+                numbers.retain(|number| read(*number).is_some_and(|letter| takes(&letter)));
+            }
             places.extend(numbers.into_iter().map(|number| (number, Place::Device(device.clone()))));
         }
         places.sort_by_key(|(number, _)| Reverse(*number));
@@ -146,6 +152,7 @@ impl Letters {
     fn to_wire(&self, (number, letter): (u64, DeadLetter)) -> wire::DeadLetter {
         let (to, from) = (letter.header.to(), letter.header.from());
         let payload = layout::listed(&letter, &self.router.registry);
+        let mut tenants = [to, from].into_iter().filter_map(|id| self.router.catalog.tenant_of(id.type_id));
         let strike = |s: dead_letters::Strike| LetterStrike { at_us: s.at_us, term: s.term, how: s.how };
         wire::DeadLetter {
             number,
@@ -157,6 +164,7 @@ impl Letters {
             to_type: self.router.registry.plain(to.type_id),
             to_key: to.key.into(),
             to_form: letter.header.form(),
+            tenant: tenants.clone().find(|tenant| tenant != DEFAULT_TENANT).or_else(|| tenants.next()),
             from_type: self.router.registry.plain(from.type_id),
             from_key: from.key.into(),
             payload,
@@ -195,11 +203,21 @@ impl Letters {
 
     fn filter(&self, filter: LetterFilter) -> Result<Filter, Failed> {
         let unknown = |number| Failed::new(Code::InvalidRequest, format!("reason {number} is unknown here"));
+        let to_ids = filter.tenant.and_then(|tenant| self.router.catalog.own_ids(Tenant(tenant)));
+        // A message from another tenant's actor to a shared one belongs to that tenant.
+        let checks_sender = to_ids.is_some() && filter.tenant == Some(0) && self.router.catalog.has_shared_types();
+        let (registry, cause) = (self.router.registry.clone(), filter.cause);
+        let reads_content = checks_sender || cause.is_some();
+        let content = move |letter: &DeadLetter| {
+            (!checks_sender || registry.tenant_of(letter.header.from().type_id).unwrap_or_default() == Tenant::DEFAULT)
+                && cause.as_ref().is_none_or(|words| Detail::parse(&letter.detail).has_cause(words))
+        };
         Ok(Filter {
+            content: reads_content.then(|| Arc::new(content) as _),
             numbers: filter.numbers.map(|numbers| numbers.into_iter().collect()),
             newest: filter.newest,
             to_type: filter.to_type,
-            to_ids: filter.tenant.and_then(|tenant| self.router.catalog.own_ids(Tenant(tenant))),
+            to_ids,
             reason: filter.reason.map(|number| Reason::from_u8(number).ok_or_else(|| unknown(number))).transpose()?,
         })
     }

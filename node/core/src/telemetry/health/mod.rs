@@ -2,6 +2,7 @@
 //! to clients.
 
 mod backups;
+mod consumers;
 pub mod copies;
 pub mod disks;
 pub mod handlers;
@@ -53,8 +54,8 @@ pub struct Facts {
     pub clock_differs: Option<String>,
     /// The damage that scrubbing has found and not repaired yet.
     pub damage: Vec<String>,
-    /// Warnings that replies of `committed` types depend on a single disk, the nodes' handler code differs, backups fail, or dead
-    /// letters exceed their quota.
+    /// Warnings that replies of `committed` types depend on a single disk, the nodes' handler code differs, backups fail, a quota
+    /// is full, or a consumer lags.
     pub warnings: Vec<String>,
 }
 
@@ -120,8 +121,8 @@ fn judge(facts: &Facts) -> Health {
     let degraded = degraded.map(|device| format!("device `{}`: {}", device.name, device.reason));
     let letters = facts.letters_failed.iter().map(|why| format!("dead letters wait in memory: {why}"));
     let others = facts.spread.iter().chain(&facts.clock_differs).cloned();
-    let damage = facts.damage.iter().map(|damage| format!("stored data is damaged: {damage}"));
-    let degraded = degraded.chain(letters).chain(others).chain(damage).map(|why| (Severity::Degraded, why));
+    let damage = facts.damage.iter().map(|damage| (Severity::Damaged, format!("stored data is damaged: {damage}")));
+    let degraded = degraded.chain(letters).chain(others).map(|why| (Severity::Degraded, why)).chain(damage);
     let warnings = facts.warnings.iter().map(|why| (Severity::Warning, why.clone()));
     let errors = against.into_iter().map(|why| (Severity::Error, why));
     Health::new(live, errors.chain(degraded).chain(warnings).collect(), devices)

@@ -2,13 +2,20 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
+use ringhold_actor::tenant::Tenant;
+
 use super::copies::missing;
 use super::report::Report;
-use super::{Facts, Pulse, backups, disks, handlers};
+use super::{Facts, Pulse, backups, consumers, disks, handlers};
 use crate::messaging::Router;
 
 /// Reports the node's health, and whether it serves clients.
 pub fn report(router: &Router, pulse: &Pulse) -> Report {
+    report_to(router, pulse, None)
+}
+
+/// Like [`report`], optionally without the quotas and consumers of other tenants than this one.
+pub fn report_to(router: &Router, pulse: &Pulse, only: Option<Tenant>) -> Report {
     let devices: Vec<_> = router.routes.present().map(|device| device.status()).collect();
     let makes_checkpoints = devices.iter().any(|device| device.checkpoints.is_some());
     let cluster = &router.cluster;
@@ -17,7 +24,8 @@ pub fn report(router: &Router, pulse: &Pulse) -> Report {
     let mut copies_missing: Vec<String> =
         cluster.waiting_devices.lock().values().map(|why| format!("it waits for {why}")).collect();
     let mut warnings = handlers::warnings(&state);
-    warnings.extend(router.quota_warnings());
+    warnings.extend(router.quota_warnings_of(only));
+    warnings.extend(consumers::warnings(&state, only, |of| router.lag_us(of)));
     warnings.extend(backups::warning(
         &router.name.name,
         &router.backups,

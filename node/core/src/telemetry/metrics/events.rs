@@ -36,12 +36,11 @@ pub(super) fn read(router: &Router, state: &State) -> EventMetrics {
         metrics.quota_ratio = dispatcher.events().quota_ratio().max(metrics.quota_ratio);
     }
     let tenants = state.tenants();
-    let now_us = router.network.wall_us();
     let lag = |of: Consumer| {
-        let lag_us = router.routes.present().map(|device| device.dispatcher.lock().events().lag_us(&of, now_us)).max();
+        let lag_us = router.lag_us(&of);
         let tenant = tenants.iter().find(|tenant| tenant.number == of.opening.tenant);
         let tenant = tenant.map_or(DEFAULT_TENANT, |tenant| &tenant.name);
-        Lag { names: [tenant.into(), of.opening.type_name, of.opening.name], lag_us: lag_us.unwrap_or(0) }
+        Lag { names: [tenant.into(), of.opening.type_name, of.opening.name], lag_us }
     };
     EventMetrics { lags: state.consumers().map(lag).collect(), ..metrics }
 }

@@ -73,7 +73,7 @@ fn counter_type() -> ActorType {
     registry.register::<crate::shipped::counter::Actor>().unwrap();
     let t = &registry.types()[0];
     let (type_id, layout_hash, schema) = (t.type_id, t.layout_hash, t.schema.clone());
-    ActorType { type_id, layout_hash, schema, actors: 0, handled: 0, faults: 0 }
+    ActorType { type_id, layout_hash, schema, is_python: false, actors: 0, handled: 0, faults: 0 }
 }
 
 fn lines(text: &str) -> Vec<&str> {
