@@ -16,6 +16,7 @@ from playwright.sync_api import expect, sync_playwright
 LIMIT_S = 120
 SOURCES = Path(__file__).parents[2] / "node/http/console"
 QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]
+WIDE = {"width": 1200, "height": 800}
 PHONE = {"width": 360, "height": 740}
 # A table may scroll within its card, but the page must not.
 FITS = "document.documentElement.scrollWidth <= document.documentElement.clientWidth"
@@ -58,8 +59,11 @@ class Program:
         try:
             self.process.wait(30)
         except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
+            self.kill()
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
 
 
 @pytest.fixture(scope="session")
@@ -89,23 +93,63 @@ def http(pytestconfig, demo, tmp_path):
         server.stop()
 
 
-@pytest.fixture
-def console_of_source(pytestconfig, tmp_path):
-    """Starts a node that runs a source file, and returns the URL of its console."""
-    started = []
+class Cluster:
+    """Nodes and a gateway that belong to one test."""
 
-    def run(*arguments):
-        started.append(Program(pytestconfig.option.ringhold, tmp_path, *arguments, "--listen", "127.0.0.1:0"))
-        return started[-1]
+    def __init__(self, binary, folder):
+        self.binary, self.folder, self.programs = binary, folder, []
+
+    def start(self, name, text, config=""):
+        """Starts the first node with a source file, and the gateway."""
+        (self.folder / name).write_text(text)
+        self.address = self._node("a", config, "--actors", name).address
+        self.url = f"http://{self.gateway().address}"
+
+    def gateway(self, *flags, listen="127.0.0.1:0"):
+        """Starts a gateway, and returns its process."""
+        gateway = self._program("http", "--listen", listen, "--address", self.address, *flags)
+        gateway.address = gateway.printed(r"listening at (?:http://)?([\d.:]+);")[1]
+        return gateway
+
+    def join(self, name):
+        """Starts a further node, and returns its process."""
+        (self.folder / f"{name}.token").write_text(self.run("cluster", "token"))
+        return self._node(name, "", f"--data-dir={name}", "--join", self.address, "--token", f"{name}.token")
+
+    def run(self, *arguments):
+        """Runs a command on the first node, and returns its output."""
+        command = [self.binary, *arguments, f"--address={self.address}", f"--deadline={LIMIT_S}s"]
+        return subprocess.run(command, cwd=self.folder, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+    def _node(self, name, config, *flags):
+        (self.folder / f"{name}.toml").write_text(f'[node]\nname = "{name}"\n{config}')
+        node = self._program("node", "start", "--listen=127.0.0.1:0", f"--config={name}.toml", *flags)
+        node.address = node.printed(r"listens on ([\d.:]+),")[1]
+        return node
+
+    def _program(self, *arguments):
+        self.programs.append(Program(self.binary, self.folder, *arguments))
+        return self.programs[-1]
+
+
+@pytest.fixture
+def own_cluster(pytestconfig, tmp_path):
+    cluster = Cluster(pytestconfig.option.ringhold, tmp_path)
+    yield cluster
+    # Nothing is read afterwards, and an orderly exit would wait for the other nodes.
+    for program in cluster.programs:
+        program.kill()
+
+
+@pytest.fixture
+def console_of_source(own_cluster):
+    """Starts a node that runs a source file, and returns the URL of its console."""
 
     def start(name, text):
-        (tmp_path / name).write_text(text)
-        address = run("node", "start", "--actors", name).printed(r"listens on ([\d.:]+),")[1]
-        return "http://" + run("http", "--address", address).printed(r"listening at (?:http://)?([\d.:]+);")[1]
+        own_cluster.start(name, text)
+        return own_cluster.url
 
-    yield start
-    for program in reversed(started):
-        program.stop()
+    return start
 
 
 @pytest.fixture
@@ -186,7 +230,8 @@ class Console:
 @pytest.fixture
 def console(request, pytestconfig, demo, browser):
     assert demo.process.poll() is None, f"the demo has ended:\n{demo.log.read_text()}"
-    page = browser.new_page(viewport={"width": 1200, "height": 800}, locale="en-US", reduced_motion="reduce")
+    # The tests' HTTPS proxy has a self-signed certificate.
+    page = browser.new_page(viewport=WIDE, locale="en-US", reduced_motion="reduce", ignore_https_errors=True)
     console = Console(page, demo.url, pytestconfig.option)
     failed = request.session.testsfailed
     yield console

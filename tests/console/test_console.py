@@ -5,7 +5,6 @@ import io
 import os
 import re
 import signal
-import subprocess
 from urllib.parse import quote
 
 from PIL import Image
@@ -13,6 +12,17 @@ from playwright.sync_api import expect
 
 MARKUP = "<b>x</b>"
 BEYOND_FLOATS = 2**62 + 1
+BELL = """#[ringhold::actor]
+pub mod bell {
+    pub struct State { pub rings: u64 }
+    pub enum Message { Ring }
+    pub enum Reply { Rung { rings: u64 } }
+    pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {
+        state.rings += 1;
+        ctx.emit(Reply::Rung { rings: state.rings });
+    }
+}
+"""
 
 
 def region(page, name):
@@ -135,10 +145,11 @@ def test_a_dead_letter_is_shown_and_sent_again(console, page):
     page.get_by_role("link", name="Messages").click()
     letter = region(page, "Dead letters").get_by_role("row").filter(has_text=f"rod {MARKUP}")
     expect(letter).to_contain_text(re.compile("index.*5000"))
-    button(letter, "Send again").click()
+    button(letter, "Retry").click()
     expect(page.get_by_role("dialog")).to_contain_text(re.compile(f"5000.*{MARKUP}"))
     assert not console.has_markup()
-    confirm(page)
+    button(page, "Confirm").click()
+    button(page, "Close").click()
     console.open(actor)
     expect(region(page, "State")).to_contain_text("Faults3")
 
@@ -211,9 +222,8 @@ def test_an_operator_deletes_an_actor_of_another_tenant_and_finds_that_in_the_lo
     confirm(page)
     expect(region(page, "State")).to_contain_text("does not exist")
 
-    page.get_by_role("link", name="Messages").click()
-    expect(region(page, "Event consumers")).to_contain_text("ringhold events list --tenant lab")
     page.get_by_role("link", name="Events").click()
+    expect(region(page, "Event consumers")).to_contain_text("ringhold events list --tenant lab")
     log = page.get_by_role("table", name="Audit log")
     expect(log.get_by_role("row", name="Delete actor").first).to_contain_text('"tenant": "lab"')
     console.review("events")
@@ -260,6 +270,7 @@ pub mod bell {{
     expect(row).to_contain_text("bell v1")
     row.get_by_role("link", name="Revision 1").click()
     assert region(page, "Source").locator("pre").text_content() == text
+    expect(region(page, "Source").locator("[data-number='3']")).to_have_text("pub mod bell {")
     console.review("program")
 
 
@@ -275,38 +286,24 @@ def test_the_hour_and_its_slowest_asks_are_shown(console, page):
     console.review("messages")
 
 
-def test_a_consumer_is_listed_with_its_unacknowledged_events(console, page, console_of_source, pytestconfig, tmp_path):
-    text = """#[ringhold::actor]
-pub mod bell {
-    pub struct State { pub rings: u64 }
-    pub enum Message { Ring }
-    pub enum Reply { Rung { rings: u64 } }
-    pub fn handle(state: &mut State, _message: Message, ctx: &mut Context) {
-        state.rings += 1;
-        ctx.emit(Reply::Rung { rings: state.rings });
-    }
-}
-"""
-
-    def run(*arguments):
-        command = [pytestconfig.option.ringhold, *arguments, f"--address={address}", "--deadline=120s"]
-        subprocess.run(command, cwd=tmp_path, check=True)
-
-    console.url = console_of_source("bell.rs", text)
-    address = page.request.get(f"{console.url}/console/cluster").json()["nodes"][0]["address"]
-    console.open("messages")
+def test_a_consumer_is_listed_with_its_unacknowledged_events(console, page, own_cluster):
+    own_cluster.start("bell.rs", BELL)
+    console.url = own_cluster.url
+    console.open("events")
     consumers = region(page, "Event consumers")
-    expect(consumers).to_contain_text("None, so emitted events are discarded")
+    expect(consumers).to_contain_text("stored up to a quota")
+    expect(page.get_by_role("heading", level=2).first).to_have_text("Event consumers")
 
-    run("events", "create", "bell", f"--consumer={MARKUP}")
-    run("actor", "tell", "bell", "door", '"Ring"')
+    own_cluster.run("events", "create", "bell", f"--consumer={MARKUP}")
+    own_cluster.run("actor", "tell", "bell", "door", '"Ring"')
     page.reload()
     cells = [f"{MARKUP}of bell", re.compile(r"\d"), "1", re.compile(r"\d\d:\d\d:\d\d")]
     expect(consumers.get_by_role("cell")).to_have_text(cells)
     expect(consumers).not_to_contain_text("are unavailable")
+    expect(region(page, "Audit log").get_by_role("row", name="Open consumer")).to_contain_text(MARKUP)
     assert not console.has_markup()
 
-    run("events", "follow", "bell", f"--consumer={MARKUP}", "--until-empty")
+    own_cluster.run("events", "follow", "bell", f"--consumer={MARKUP}", "--until-empty")
     page.reload()
     expect(consumers.get_by_role("cell")).to_have_text([cells[0], "–", "0", cells[3]])
 
@@ -319,7 +316,7 @@ def test_a_large_lag_stands_out_and_incomplete_data_is_explained(console, page):
         {**usual, "name": "w" * 64, "lag_us": 0, "unacknowledged": 0, "ready": False},
     ]
     page.route(f"{console.url}/events", lambda route: route.fulfill(json=listed))
-    console.open("messages")
+    console.open("events")
     consumers = region(page, "Event consumers")
     expect(consumers.locator(".badge")).to_have_text(["5 min 1 s behind", "incomplete: open it again"])
     expect(consumers).to_contain_text("Some shards are unavailable")
@@ -353,7 +350,7 @@ def test_the_shards_of_a_killed_node_move_on_the_map(console, page, demo, pytest
     expect(owners).to_contain_text(re.compile(f"{re.escape(name)}: [1-9]"))
     console.review("cluster")
     drawn = page.get_by_role("application", name="Shard map").get_by_role("img")
-    expect(drawn).to_contain_text(label)
+    expect(drawn).to_contain_text(name)
     before = drawn.inner_html()
 
     os.kill(int(demo.printed(rf"^  node {node['name']} +process (\d+)")[1]), signal.SIGKILL)
@@ -362,6 +359,7 @@ def test_the_shards_of_a_killed_node_move_on_the_map(console, page, demo, pytest
     expect(page.get_by_role("list", name="Problems")).to_contain_text(name)
     expect(owners).to_contain_text(f"{name}: 0 shards")
     expect(region(page, "Moves")).to_contain_text(f"from {name.lower()}")
+    expect(region(page, "Summary")).to_contain_text("The other nodes own all shards.")
     if pytestconfig.option.picture:
         # Two nodes cannot hold three copies, so these problems remain.
         expect(page.get_by_role("list", name="Problems")).to_contain_text(re.compile(r"@\d+ has its checkpoints on 2"))

@@ -68,6 +68,17 @@ function headline({ outage, nodes, problems }) {
   return problems.length ? `${plural(problems.length, "thing needs", "things need")} attention` : "All is well";
 }
 
+/**
+ * Tells whether some nodes do not answer, and all shards are on the others. Their actors may still be unavailable, for
+ * example behind a full quota.
+ * @param {Cluster} cluster
+ */
+function isTakenOver({ nodes, devices, owners, limited }) {
+  const silent = nodes.filter((node) => !node.answers).map((node) => node.number);
+  const isStranded = devices.some((device) => device.shards > 0 && silent.includes(device.node));
+  return !limited && silent.length > 0 && !isStranded && owners.every(({ device }) => device !== null);
+}
+
 /** @param {Cluster} cluster */
 function summary(cluster) {
   const { nodes, devices, problems, outage } = cluster;
@@ -85,7 +96,7 @@ function summary(cluster) {
   const isQuiet = problems.length === 0 && !cluster.limited;
   const lead = outage
     ? el("p", { class: "remedy" }, prose(outage.remedy))
-    : el("p", { class: "about" }, isQuiet ? about : !cluster.limited && "All actors are available.");
+    : el("p", { class: "about" }, isQuiet ? about : isTakenOver(cluster) && "The other nodes own all shards.");
   // Nodes that answer but have no quorum serve nothing, so their count would mislead.
   const answers = cluster.agreed ? { "Nodes that answer": `${answering} of ${nodes.length}` } : { Quorum: "lost" };
   const figures = facts({

@@ -1,6 +1,6 @@
 // Builds and refreshes elements. A string always becomes text, never markup.
 
-import { post } from "./api.js";
+export { confirmation } from "./dialog.js";
 
 /** @typedef {Node | string | number | bigint | boolean | null | undefined} Leaf Booleans and null are left out. */
 /** @typedef {Leaf | readonly Leaf[] | readonly (Leaf | readonly Leaf[])[]} Child */
@@ -83,6 +83,8 @@ export function update(old, fresh) {
     // The Content-Security-Policy refuses the attribute `style`, but not the property.
     else if (name === "style") old.style.cssText = value;
     else old.setAttribute(name, value);
+    // A checkbox that was clicked no longer follows its attribute.
+    if (name === "checked") Reflect.set(old, name, value !== null);
   }
   const names = handlers.get(fresh) ?? [];
   for (const name of [...(handlers.get(old) ?? []), ...names]) Reflect.set(old, name, Reflect.get(fresh, name));
@@ -174,83 +176,4 @@ export function prose(text) {
 export function failure(error) {
   const text = error instanceof Error ? error.message : String(error);
   return el("p", { class: "notice error", role: "alert" }, prose(text));
-}
-
-/**
- * Lists sentences.
- * @param {string[]} lines
- */
-function list(lines) {
-  const items = lines.map((line) => el("li", null, prose(line)));
-  return el("ul", null, items);
-}
-
-/**
- * Previews an operator's action in a dialog, asks for confirmation, runs the action, and shows the outcome.
- * @param {string} action
- * @param {Record<string, unknown>} parameters
- * @returns {Promise<boolean>} Whether the action was done, once the dialog is closed.
- */
-export function confirmAction(action, parameters) {
-  const path = `/console/operate/${action}`;
-  const run = async (/** @type {Preview} */ { token }) => (await post(path, { ...parameters, token })).said;
-  return confirmation(() => post(`${path}/preview`, parameters), run);
-}
-
-/**
- * @typedef {{
- *   title: string, effects: string[], warnings?: string[], command?: string, token?: string, nothing_to_do?: boolean,
- * }} Preview
- */
-
-/**
- * Shows a preview in a dialog, and runs the action once it is confirmed.
- * @param {() => Preview | Promise<Preview>} describe
- * @param {(preview: Preview) => Promise<string[]>} run Returns the outcome.
- * @returns {Promise<boolean>} Whether the action was done, once the dialog is closed.
- */
-export async function confirmation(describe, run) {
-  const title = el("h2", { id: "dialog-title" }, "Preview");
-  const body = el("div", { "aria-live": "polite" }, el("p", { class: "muted" }, "Asking the cluster…"));
-  const close = el("button", { onclick: () => dialog.close() }, "Cancel");
-  const confirm = el("button", { class: "primary", hidden: true }, "Confirm");
-  const buttons = el("div", { class: "row end" }, close, confirm);
-  const dialog = el("dialog", { "aria-labelledby": title.id }, title, body, buttons);
-  /** @param {string} name */
-  const event = (name, target = /** @type {Element} */ (dialog)) =>
-    new Promise((resolve) => target.addEventListener(name, resolve, { once: true }));
-  const closed = event("close");
-  document.body.append(dialog);
-  dialog.showModal();
-
-  let done = false;
-  let started = false;
-  try {
-    const preview = await describe();
-    fill(title, prose(preview.title));
-    const command = [el("p", { class: "muted" }, "On the command line:"), el("pre", null, preview.command)];
-    const warnings = (preview.warnings ?? []).map((text) => el("p", { class: "notice warning" }, prose(text)));
-    fill(body, warnings, list(preview.effects), preview.command ? command : null);
-    if (!preview.nothing_to_do) {
-      confirm.hidden = false;
-      await Promise.race([closed, event("click", confirm)]);
-      started = dialog.open;
-    }
-    if (started) {
-      confirm.hidden = true;
-      close.textContent = "Hide";
-      close.focus();
-      fill(body, el("p", { class: "notice" }, "Working… This can take minutes. The outcome will be shown here."));
-      const said = await run(preview);
-      fill(body, el("p", { class: warnings.length ? "notice warning" : "notice good" }, "Done."), list(said));
-      done = true;
-    }
-  } catch (error) {
-    fill(body, failure(error));
-  }
-  close.textContent = "Close";
-  if (started && !dialog.open) dialog.showModal();
-  if (dialog.open) await event("close");
-  dialog.remove();
-  return done;
 }

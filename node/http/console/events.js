@@ -1,16 +1,15 @@
-// The event log: the problems that this page has seen come and go, and the audit logs of all nodes.
+// The page Events: the consumers of events, the problems that this page has seen come and go, and the audit log.
 
-import { get } from "./api.js";
-import { el, fill, prose, section, table } from "./dom.js";
-import { inline, time } from "./format.js";
-import { lacking, live, nodeName } from "./live.js";
-import { may, session, watchCluster } from "./main.js";
+import { auditLog } from "./audit.js";
+import { eventConsumers } from "./consumers.js";
+import { el, fill, section, table } from "./dom.js";
+import { time } from "./format.js";
+import { nodeName } from "./live.js";
+import { watchCluster } from "./main.js";
 
 /** @typedef {import("./cluster.js").Cluster} Cluster */
-/** @typedef {{time: string, subject: string, tenant?: string, what: any, actor?: any, outcome: string, why?: string}} Line */
 
 const SEEN_MAX = 100;
-const DETAIL_MAX = 200;
 
 /** @type {{id: number, atUs: number, text: string}[]} The newest first. */
 let seen = [];
@@ -35,56 +34,11 @@ export function recordEvents(cluster, atUs) {
   const left = before.nodes.filter((old) => !cluster.nodes.some(({ number }) => number === old.number));
   changes.push(...left.map(({ number, name }) => `Node ${number} (${name}) was removed.`));
   if (before.outage?.what !== cluster.outage?.what) {
-    changes.push(`${cluster.outage?.what ?? "All actors are available again"}.`);
+    changes.push(`${cluster.outage?.what ?? "The outage has ended"}.`);
   }
   for (const text of changes.filter(Boolean)) {
     seen = [{ id: (seen[0]?.id ?? 0) + 1, atUs, text }, ...seen].slice(0, SEEN_MAX);
   }
-}
-
-/**
- * Describes an audited request by its name and its arguments.
- * @param {Line} line
- */
-function request({ what, actor }) {
-  const inner = what?.Cluster ?? what;
-  /** @type {[string, any]} */
-  const [name, details] = inner instanceof Object ? Object.entries(inner)[0] : [String(inner), undefined];
-  const words = details?.frees ? "DeleteActor" : name;
-  const text = inline(actor ?? (details?.public_key ? { ...details, public_key: undefined } : details)) ?? "";
-  const cut = text.length > DETAIL_MAX ? `${text.slice(0, DETAIL_MAX)}…` : text;
-  return el(
-    "div",
-    { class: "wide" },
-    words.replace(/\B[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`),
-    el("small", { class: "value" }, cut),
-  );
-}
-
-/** @param {AbortSignal} signal */
-async function auditLog(signal) {
-  /** @type {{events: {node: number, line: Line}[], silent: import("./live.js").Silent}} */
-  const { events, silent } = await get("/console/events", signal);
-  const rows = table(
-    [
-      {
-        title: "Time",
-        cell: ({ node, line }) => [time(Date.parse(line.time) * 1000), el("small", null, `node ${nodeName(node)}`)],
-      },
-      {
-        title: "By",
-        cell: ({ line }) => [el("bdi", null, line.subject), line.tenant && el("small", null, `tenant ${line.tenant}`)],
-      },
-      { title: "Request", cell: ({ line }) => request(line) },
-      {
-        title: "Outcome",
-        cell: ({ line }) => [line.outcome, line.why && el("small", { class: "wide" }, prose(line.why))],
-      },
-    ],
-    events,
-    { caption: "Audit log", empty: "No change is recorded." },
-  );
-  return [lacking(silent), rows];
 }
 
 /**
@@ -105,13 +59,10 @@ export function show(root, _parts, signal) {
     );
     fill(list, rows);
   });
-  const audit =
-    may("operate") && !session.cluster?.limited
-      ? live(signal, 5000, auditLog).element
-      : el("p", { class: "empty" }, prose("The audit log needs the role `operate` in the tenant `default`."));
   root.append(
     el("h1", null, "Events"),
+    eventConsumers(signal),
     section("Nodes and outages", "Seen since the console was opened, while its tab was visible.", list),
-    section("Audit log", "The last 100 changes that operators and programs have requested.", audit),
+    auditLog(signal),
   );
 }

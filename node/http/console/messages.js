@@ -1,4 +1,4 @@
-// The traffic of messages: rates and latency, the busiest actors, traces, the slowest asks, consumers and dead letters.
+// The traffic of messages: rates and latency, the busiest actors, traces, the slowest asks and dead letters.
 
 import { get } from "./api.js";
 import { PATTERNS, bar, chart, legend } from "./chart.js";
@@ -7,18 +7,13 @@ import { count, duration, time } from "./format.js";
 import { actorLink } from "./keys.js";
 import { deadLetters } from "./letters.js";
 import { lacking, live, place } from "./live.js";
-import { session } from "./main.js";
 
 /** @typedef {{type: string, key: string, node: number | string, device: string | null}} Located */
 /** @typedef {{at_us: number, took_us: number, failed: boolean}} Timed */
 /** @typedef {{client: string, parts: {kind: string, what: string, us: number}[], meanwhile: string[], trace: string | null}} Why */
 /** @typedef {Located & Timed & Why} SlowAsk */
-/** @typedef {{unacknowledged: number, lag_us: number, partial: boolean}} Backlog */
-/** @typedef {Backlog & {type: string, name: string, opened_us: number, ready: boolean}} Consumer */
 
 const ROWS_MAX = 10;
-/** The threshold of the alert `RingholdConsumerLags`. */
-const LAG_WARNING_US = 300e6;
 
 /** @param {string} text */
 function empty(text) {
@@ -105,58 +100,6 @@ function slowest({ hours }) {
   return details.length ? details : empty("No asks yet. Open an actor and ask it, or run `ringhold actor ask`.");
 }
 
-/** @param {Consumer} consumer */
-function lag({ unacknowledged, lag_us }) {
-  const text = duration(unacknowledged > 0 ? lag_us : null);
-  return lag_us > LAG_WARNING_US ? el("span", { class: "badge warning" }, `${text} behind`) : text;
-}
-
-/** @param {Consumer} consumer */
-function lastOpened({ ready, opened_us }) {
-  return ready ? time(opened_us) : el("span", { class: "badge warning" }, "incomplete: open it again");
-}
-
-/** @param {Consumer[]} consumers */
-function consumerTable(consumers) {
-  if (consumers.length === 0) return empty("None, so emitted events are discarded. `ringhold events create` adds one.");
-  return table(
-    [
-      {
-        title: "Consumer",
-        cell: ({ name, type }) => [el("bdi", { class: "value" }, name), el("small", null, `of ${type}`)],
-      },
-      { title: "Lag", numeric: true, cell: lag },
-      { title: "Unacknowledged", numeric: true, cell: (consumer) => count(consumer.unacknowledged) },
-      { title: "Last opened", numeric: true, cell: lastOpened },
-    ],
-    consumers,
-    { caption: "Event consumers", key: ({ type, name }) => `${type} ${name}` },
-  );
-}
-
-/** @param {AbortSignal} signal */
-function eventConsumers(signal) {
-  const list = live(signal, 10000, async (signal) => {
-    /** @type {Consumer[]} */
-    const consumers = await get("/events", signal);
-    const isPartial = consumers.some(({ partial }) => partial);
-    return [
-      isPartial && el("p", { class: "notice warning" }, "Some shards are unavailable and are not counted."),
-      consumerTable(consumers),
-    ];
-  });
-  const about = "Readers of the events that actors emit. The lag is the age of the oldest unacknowledged event.";
-  // `/events` has no parameter for another tenant.
-  const own = `These belong to your own tenant, ${session.you.tenant}. `;
-  const other = prose(`\`ringhold events list --tenant ${session.tenant}\` lists those of the chosen one.`);
-  return section(
-    "Event consumers",
-    about,
-    session.tenant !== "" && el("p", { class: "notice" }, own, other),
-    list.element,
-  );
-}
-
 /**
  * @param {HTMLElement} root
  * @param {string[]} _parts
@@ -182,7 +125,6 @@ export function show(root, _parts, signal) {
       section("Traces", sample, panel("traces", 5000, traceTable)),
     ),
     section("Slowest asks", "Nodes keep each hour's slowest asks, with their timings.", panel("slow", 10000, slowest)),
-    eventConsumers(signal),
     deadLetters(signal),
   );
 }

@@ -2,7 +2,8 @@
 
 import { get, poll } from "./api.js";
 import { LIMITED, facts, nodeState } from "./cluster.js";
-import { confirmAction, el, failure, fill, prose, section, table } from "./dom.js";
+import { confirmAction } from "./dialog.js";
+import { el, failure, fill, prose, section, table } from "./dom.js";
 import { bytes, count, time } from "./format.js";
 import { lacking, nodeName } from "./live.js";
 import { may, session, watchCluster } from "./main.js";
@@ -12,6 +13,7 @@ import { describeMove, nodeSymbol } from "./shards.js";
  * The answer of `/console/operate`.
  * @typedef {{
  *   settings: Setting[], tenants: Tenant[], revoked: {serial: string, expires_s: number}[], files: string,
+ *   backups: {path: string, at_us: number}[],
  *   certificate: {subject: string, role: string, tenant: string, serial: string, expires_s: number | null},
  * }} Facts
  * @typedef {{name: string, value: string, about: string, rule: string, fixed: boolean}} Setting
@@ -182,9 +184,20 @@ function rebalanceCard(cluster) {
 }
 
 /** @param {Facts} facts */
-function backupCard({ files }) {
+function backupCard({ files, backups }) {
   const about = ["Writes all actors, as of one moment, to a new directory in ", el("code", null, files), "."];
-  return section("Back up", about, el("div", { class: "row" }, button("Back up", "backup", {})));
+  /** @type {import("./dom.js").Column<Facts["backups"][0]>[]} */
+  const columns = [
+    { title: "Made", cell: (backup) => time(backup.at_us) },
+    { title: "Directory", cell: (backup) => el("bdi", { class: "value" }, backup.path) },
+  ];
+  const options = { caption: "Newest backups", empty: "The directory contains no backup." };
+  return section(
+    "Back up",
+    about,
+    el("div", { class: "row" }, button("Back up", "backup", {})),
+    may("operate") && table(columns, backups, { ...options, key: (backup) => backup.path }),
+  );
 }
 
 /** @param {Facts} facts */

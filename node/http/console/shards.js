@@ -16,6 +16,8 @@ const CELL = 10;
 const MARKED_US = 20e6;
 const MOVES_MAX = 6;
 const LABELLED_MIN = 4 * SIDE;
+/** The average width of a label's letters. */
+const LETTER_WIDTH = 12;
 const COLOURS = 7;
 /** Outlines within a cell, from its top left corner: square, disc, triangle, diamond, plus, bar, wedge, pillar. */
 const SHAPES = [
@@ -212,9 +214,21 @@ function labels(order) {
     const first = ends[i - 1] ?? 0;
     if (end - first < LABELLED_MIN || nodes[first] === undefined) return null;
     const [x, y] = [(SIDE / 2) * CELL, Math.round((first + end) / 2 / SIDE) * CELL];
-    const plate = svg("rect", { x: x - 6 * CELL, y: y - 2 * CELL, width: 12 * CELL, height: 4 * CELL });
-    return svg("g", { class: "label" }, plate, svg("text", { x, y }, `Node ${nodes[first]}`));
+    return label(`Node ${nodeName(nodes[first])}`, x, y);
   });
+}
+
+/**
+ * Writes a name on a plate, around a point. A long name is condensed to the width of the map.
+ * @param {string} name
+ * @param {number} x
+ * @param {number} y
+ */
+function label(name, x, y) {
+  const textLength = Math.min(name.length * LETTER_WIDTH, (SIDE - 4) * CELL);
+  const width = textLength + 2 * CELL;
+  const plate = svg("rect", { x: x - width / 2, y: y - 2 * CELL, width, height: 4 * CELL });
+  return svg("g", { class: "label" }, plate, svg("text", { x, y, textLength, lengthAdjust: "spacingAndGlyphs" }, name));
 }
 
 /** Makes the card with the map, and the function that draws a state of the cluster in it. */
