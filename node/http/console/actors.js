@@ -1,14 +1,16 @@
 // The actor types, and the table of one type's actors.
 
-import { valueOf } from "./actor.js";
-import { downloadCsv, get, lines } from "./api.js";
-import { el, failure, fill, prose, section, table } from "./dom.js";
+import { ApiError, downloadCsv, get, lines } from "./api.js";
+import { el, fill, prose, section, table } from "./dom.js";
 import { bytes, count, plural, time } from "./format.js";
-import { actorLink, address, hasUntypedKeys, keyHint, learnKeyTypes } from "./keys.js";
-import { live, once, tablePauseMs } from "./live.js";
+import { actorLink, address, keyHint, withKeyKind } from "./keys.js";
+import { live, refusal, tablePauseMs } from "./live.js";
 import { ofTenant, session } from "./main.js";
+import { followType, followTypes } from "./schemas.js";
+import { partOf } from "./types.js";
+import { shortValue } from "./values.js";
 
-/** @typedef {import("./form.js").Field} Field */
+/** @typedef {import("./schemas.js").Schema} Schema */
 /**
  * @typedef {object} Totals A type's figures, summed over the nodes.
  * @property {string} name
@@ -19,7 +21,6 @@ import { ofTenant, session } from "./main.js";
  * @property {number | null} handled_per_s
  * @property {number} faults
  */
-/** @typedef {{name: string, about: string, key: string, state: {Struct?: {size: number, fields: Field[]}}}} Schema */
 
 const PAGE_ROWS = 50;
 const FIELD_BYTES_MAX = 1024;
@@ -35,14 +36,14 @@ export function show(root, [type], signal) {
     root.append(
       el("nav", { "aria-label": "Breadcrumb" }, el("a", { href: "#/actors" }, "Actors")),
       el("h1", null, type),
-      once(signal, `/actors/${encodeURIComponent(type)}`, (schema) => typePage(schema, signal)),
+      followType(signal, type, (schema, check) => typePage(schema, check, signal)),
     );
     return;
   }
   const types = live(signal, 2000, async (signal) => [typeTable(await get("/console/types", signal))]);
   const about = "An actor has a type, a key and a private state. It handles one message at a time.";
   const totals = session.cluster?.other_tenants.length ? " These figures include all tenants." : "";
-  const open = once(signal, "/actors", (/** @type {Schema[]} */ all) => [opener(all)]);
+  const open = followTypes(signal, opener);
   root.append(el("h1", null, "Actors"), section("Types", about + totals, types.element), openSection(open));
 }
 
@@ -67,7 +68,7 @@ function typeTable(types) {
   );
 }
 
-/** @param {HTMLElement} form */
+/** @param {import("./dom.js").Child} form */
 function openSection(form) {
   return section("Open an actor", "It need not exist yet.", form);
 }
@@ -77,24 +78,35 @@ function openSection(form) {
  * @param {Schema[]} types
  */
 function opener(types) {
-  const type = el(
-    "select",
-    { "aria-label": "Type" },
-    types.map(({ name }) => el("option", null, name)),
-  );
+  const explain = () => fill(hint, types.length > 0 && prose(keyHint(types[type.selectedIndex])));
+  const type = el("select", { "aria-label": "Type", onchange: explain });
+  const choice = el("label", null, "Type", type);
   const hint = el("p", { class: "muted" });
-  const explain = () => fill(hint, prose(keyHint(types[type.selectedIndex]?.key ?? "untyped")));
-  type.addEventListener("change", explain);
-  explain();
   const key = el("input", { ...TEXT, required: true });
   /** @param {Event} event */
   const onsubmit = (event) => {
     event.preventDefault();
     location.hash = address(type.value, key.value);
   };
-  const labels = [types.length > 1 && el("label", null, "Type", type), el("label", null, "Key", key)];
-  const form = el("form", { class: "row", onsubmit }, labels, el("button", null, "Open"));
-  return el("div", { class: "stack" }, form, hint);
+
+  /** @param {Schema[]} next */
+  function adopt(next) {
+    types = next;
+    const chosen = type.value;
+    type.replaceChildren(...types.map(({ name }) => el("option", { selected: name === chosen }, name)));
+    choice.hidden = types.length < 2;
+    explain();
+  }
+
+  adopt(types);
+  const form = el(
+    "form",
+    { class: "row", onsubmit },
+    choice,
+    el("label", null, "Key", key),
+    el("button", null, "Open"),
+  );
+  return { children: [el("div", { class: "stack" }, form, hint)], adopt };
 }
 
 /**
@@ -110,40 +122,91 @@ function pathOf(name) {
  * @param {Schema} schema
  */
 function fieldsOf({ state }) {
-  const { size = 0, fields = [] } = state.Struct ?? {};
+  const { size = 0, fields = [] } = typeof state !== "string" && "Struct" in state ? state.Struct : {};
   const isLarge = fields.map(({ offset }, i) => (fields[i + 1]?.offset ?? size) - offset > FIELD_BYTES_MAX);
   return { small: fields.filter((_, i) => !isLarge[i]), large: fields.filter((_, i) => isLarge[i]) };
 }
 
 /**
- * Makes the table of a type, with the filter and the order that the page's address has.
+ * Makes the page of a type.
  * @param {Schema} schema
+ * @param {() => Promise<void>} check Looks for a later schema.
  * @param {AbortSignal} signal
  */
-function typePage(schema, signal) {
-  const { small, large } = fieldsOf(schema);
-  const numeric = small.find(({ ty }) => typeof ty === "string" && /^[UIF]\d/.test(ty));
-  const example = pathOf(numeric?.name ?? "_handled");
+function typePage(schema, check, signal) {
+  const about = el("p", { class: "about" }, prose(schema.about));
+  const open = opener([schema]);
+  const actors = tableSection(schema, check, signal);
+  /** @param {Schema} next */
+  function adopt(next) {
+    fill(about, prose(next.about));
+    open.adopt([next]);
+    actors.adopt(next);
+  }
+  return { children: [about, openSection(open.children), actors.element], adopt };
+}
+
+/** Reads the filter, the order and the index of the table's page from the address. */
+function viewInAddress() {
+  const query = new URLSearchParams(location.hash.replace(/^[^?]*/, ""));
+  const page = query.get("page") ?? "";
+  return {
+    query: queryOf(query.get("where") ?? "", query.get("sort") ?? ""),
+    page: /^[1-9]\d{0,5}$/.test(page) ? Number(page) - 1 : 0,
+  };
+}
+
+/**
+ * Makes the parameters that select and order the actors.
+ * @param {string} where
+ * @param {string} sort
+ * @returns {{where?: string, sort?: string}}
+ */
+function queryOf(where, sort) {
+  return Object.fromEntries(Object.entries({ where, sort }).filter(([, text]) => text.trim()));
+}
+
+/**
+ * Makes the table of a type. The address keeps its filter, order and page, so that Back returns to them.
+ * @param {Schema} schema
+ * @param {() => Promise<void>} check Looks for a later schema.
+ * @param {AbortSignal} signal
+ */
+function tableSection(schema, check, signal) {
   const tablePath = `/tables/${encodeURIComponent(schema.name)}`;
   const saved = el("div", { class: "problem", role: "status" });
-  let page = 0;
-  let query = new URLSearchParams(location.hash.replace(/^[^?]*/, ""));
-  const where = el("input", { ...TEXT, value: query.get("where"), placeholder: `${example} > 0 and _faults = 0` });
-  const sort = el("input", { ...TEXT, value: query.get("sort"), placeholder: `${example} desc` });
+  let { query, page } = viewInAddress();
+  const where = el("input", { ...TEXT, value: query.where });
+  const sort = el("input", { ...TEXT, value: query.sort });
+
+  function showExamples() {
+    const numeric = fieldsOf(schema).small.find(({ ty }) => typeof ty === "string" && /^[UIF]\d/.test(ty));
+    const example = pathOf(numeric?.name ?? "_handled");
+    where.placeholder = `${example} > 0 and _faults = 0`;
+    sort.placeholder = `${example} desc`;
+  }
+
+  /** @param {Schema} next */
+  function adopt(next) {
+    schema = next;
+    showExamples();
+    rows.refresh();
+  }
+
+  function hash() {
+    const parameters = new URLSearchParams(query);
+    if (page > 0) parameters.set("page", String(page + 1));
+    return address(schema.name) + (parameters.size ? `?${parameters}` : "");
+  }
 
   /** @param {Event} event */
   function apply(event) {
     event.preventDefault();
     page = 0;
-    query = new URLSearchParams(
-      [
-        ["where", where.value],
-        ["sort", sort.value],
-      ].filter(([, text]) => text.trim()),
-    );
-    const hash = address(schema.name) + (query.size ? `?${query}` : "");
+    query = queryOf(where.value, sort.value);
     // Unlike a link, this keeps the page, and with it the focus.
-    if (hash !== location.hash) history.pushState(null, "", hash);
+    if (hash() !== location.hash) history.pushState(null, "", hash());
+    fill(saved);
     rows.refresh();
   }
 
@@ -153,22 +216,13 @@ function typePage(schema, signal) {
    * @param {string} path
    */
   function sorter(title, path) {
-    const arrow = { [path]: " ↑", [`${path} desc`]: " ↓" }[query.get("sort") ?? ""];
+    const arrow = { [path]: " ↑", [`${path} desc`]: " ↓" }[query.sort ?? ""];
     /** @param {Event} event */
     const onclick = (event) => {
       sort.value = arrow === " ↓" ? path : `${path} desc`;
       apply(event);
     };
     return el("button", { class: "sorter", "aria-label": `Sort by ${title}`, onclick }, title, arrow);
-  }
-
-  /**
-   * Makes the parameters that select and order the actors.
-   * @param {Record<string, string>} more
-   */
-  function selection(more) {
-    const chosen = [...query].filter(([name, text]) => text && ["where", "sort"].includes(name));
-    return ofTenant({ ...more, ...Object.fromEntries(chosen) });
   }
 
   /**
@@ -180,6 +234,7 @@ function typePage(schema, signal) {
   function pager(text, to, pages) {
     const onclick = () => {
       page = to;
+      history.replaceState(null, "", hash());
       rows.refresh();
     };
     return el("button", { disabled: to < 0 || to >= pages, onclick }, text);
@@ -188,25 +243,35 @@ function typePage(schema, signal) {
   async function download() {
     fill(saved, el("p", { class: "muted" }, "Reading the table…"));
     try {
-      await learnKeyTypes(schema.name, signal);
-      const request = selection({ format: "csv" });
-      if (hasUntypedKeys(schema.name)) request.set("columns", "_key,_name,_handled,_faults,*,_form");
+      const request = ofTenant({ format: "csv", ...queryOf(where.value, sort.value) });
+      if (schema.key === "untyped") request.set("columns", "_key,_name,_handled,_faults,*,_form");
       await downloadCsv(`${tablePath}?${request}`, `${schema.name}.csv`, signal);
       fill(saved);
     } catch (error) {
-      fill(saved, failure(error));
+      fill(saved, refusal(error));
+    }
+  }
+
+  /** @param {AbortSignal} signal */
+  async function read(signal) {
+    const { small, large } = fieldsOf(schema);
+    // A table has no offset, so the rows of the earlier pages are read too.
+    const request = ofTenant({ sort: "_key", limit: String((page + 1) * PAGE_ROWS), ...query });
+    const names = small.map(({ name }) => `,\`${name}\``);
+    if (large.length) request.set("columns", `_key,_name,_handled,_faults${names.join("")}`);
+    try {
+      return await lines(`${tablePath}?${request}`, signal);
+    } catch (error) {
+      // A deploy may have removed a column. Adopting its schema replaces this reading, so the error is not shown.
+      if (error instanceof ApiError && error.status === 400) await check();
+      throw error;
     }
   }
 
   /** @param {AbortSignal} signal */
   async function load(signal) {
-    const filter = query.get("where");
-    // A table has no offset, so the rows of the earlier pages are read too.
-    const request = selection({ sort: "_key", limit: String((page + 1) * PAGE_ROWS) });
-    const names = small.map(({ name }) => `,\`${name}\``);
-    if (large.length) request.set("columns", `_key,_name,_handled,_faults${names.join("")}`);
-    await learnKeyTypes(schema.name, signal);
-    const { rows: all, headers } = await lines(`${tablePath}?${request}`, signal);
+    const { rows: all, headers } = await read(signal);
+    const { large } = fieldsOf(schema);
     const matching = Number(headers.get("ringhold-matching"));
     const pages = Math.ceil(matching / PAGE_ROWS);
     page = Math.max(0, Math.min(page, pages - 1));
@@ -214,8 +279,10 @@ function typePage(schema, signal) {
     const shown = pages > 1 ? `${count(page * PAGE_ROWS + 1)} to ${count(all.length)} of ` : "";
     const at = time(Number(headers.get("ringhold-at-us")));
     const without = large.length > 0 && ` Too large for a table: ${large.map(({ name }) => name).join(", ")}.`;
-    const empty = filter ? "No actor matches the filter." : "There are none yet. Open one above and send it a message.";
-    const columns = rows.length ? columnsOf(schema.name, rows, sorter) : [];
+    const empty = query.where
+      ? "No actor matches the filter."
+      : "There are none yet. Open one above and send it a message.";
+    const columns = rows.length ? columnsOf(schema, rows, sorter) : [];
     return [
       el("p", { class: "about" }, `${shown}${plural(matching, "actor")}, at ${at}.`, without),
       table(columns, rows, { caption: `Actors of ${schema.name}`, key: (row) => row._key, empty }),
@@ -223,32 +290,29 @@ function typePage(schema, signal) {
     ];
   }
 
+  showExamples();
   const rows = live(signal, tablePauseMs, load);
   const labels = [el("label", { class: "grow" }, "Filter", where), el("label", null, "Sort", sort)];
   const save = el("button", { type: "button", onclick: download }, "Download CSV");
   const form = el("form", { class: "row query", onsubmit: apply }, labels, el("button", null, "Apply"), save);
   const about = "Filter and sort as with `ringhold actor list`. The more actors, the less often it is refreshed.";
-  return [
-    el("p", { class: "about" }, prose(schema.about)),
-    openSection(opener([schema])),
-    section("Table", prose(about), form, saved, el("div", { class: "rows" }, rows.element)),
-  ];
+  return { element: section("Table", prose(about), form, saved, el("div", { class: "rows" }, rows.element)), adopt };
 }
 
 /**
- * @param {string} type
+ * @param {Schema} schema
  * @param {Record<string, any>[]} rows
  * @param {(title: string, path: string) => HTMLElement} sorter
  * @returns {import("./dom.js").Column<Record<string, any>>[]}
  */
-function columnsOf(type, rows, sorter) {
+function columnsOf({ name: type, state }, rows, sorter) {
   /** @param {Record<string, any>} row */
-  const link = (row) => actorLink({ type, key: row._name ?? row._key }, false);
+  const link = (row) => actorLink(withKeyKind({ type, key: row._name ?? row._key }), false);
   const fields = Object.keys(rows[0]).filter((name) => !["_key", "_name", "_handled", "_faults"].includes(name));
   const values = [...fields, "_handled", "_faults"].map((name) => ({
     title: rows.some((row) => row[name] instanceof Object) ? name : sorter(name, pathOf(name)),
     numeric: rows.some((row) => ["number", "bigint"].includes(typeof row[name])),
-    cell: (/** @type {Record<string, any>} */ row) => valueOf(row[name], 40),
+    cell: (/** @type {Record<string, any>} */ row) => shortValue(row[name], partOf(state, name), 40),
   }));
   return [{ title: sorter("Key", rows.some((row) => row._name) ? "_name" : "_key"), cell: link }, ...values];
 }

@@ -1,6 +1,7 @@
 // Requests to `ringhold http`. Integers that a JavaScript number would round arrive as BigInt, and are sent exactly.
 
 import { json } from "./format.js";
+import { parse } from "./json.js";
 
 /** The gateway's URL. Behind a proxy it may have a path. */
 const BASE = new URL("..", import.meta.url);
@@ -30,20 +31,6 @@ export class ApiError extends Error {
     this.text = text;
     this.details = details;
   }
-}
-
-/**
- * Parses JSON without rounding integers.
- * @param {string} text
- * @returns {any}
- */
-export function parse(text) {
-  /** @type {(key: string, value: any, context?: {source?: string}) => unknown} */
-  const exact = (_, value, context) => {
-    const rounded = typeof value === "number" && !Number.isSafeInteger(value);
-    return rounded && context?.source?.match(/^-?\d+$/) ? BigInt(context.source) : value;
-  };
-  return JSON.parse(text, exact);
 }
 
 /**

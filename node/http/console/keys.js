@@ -1,6 +1,5 @@
 // Actors' keys: in requests, in the page's address, and as links.
 
-import { get } from "./api.js";
 import { el } from "./dom.js";
 import { session } from "./main.js";
 
@@ -13,35 +12,38 @@ const NAME_BYTES_MAX = 8;
 const typedKeys = new Map();
 
 /** @type {Map<string, string>} The key that each actor type declares, or `untyped`. */
-const keyTypes = new Map();
+let keyTypes = new Map();
 
 /**
- * Learns the keys of all actor types, unless this type's is known.
- * @param {string} type
- * @param {AbortSignal} signal
+ * Replaces the known key types, by which links are written.
+ * @param {import("./schemas.js").Schema[]} schemas
  */
-export async function learnKeyTypes(type, signal) {
-  if (!keyTypes.has(type)) for (const { name, key } of await get("/actors", signal)) keyTypes.set(name, key);
+export function setKeyTypes(schemas) {
+  keyTypes = new Map(schemas.map(({ name, key }) => [name, key]));
 }
 
-/** @param {string} type */
-export function hasUntypedKeys(type) {
-  return keyTypes.get(type) === "untyped";
+/** @param {string} declared The type of a key. */
+function isTextKey(declared) {
+  return /^(Text<|Uuid$)/.test(declared);
 }
 
-/** @param {string} type */
-function hasTextKeys(type) {
-  return /^(Text<|Uuid$)/.test(keyTypes.get(type) ?? "");
+/**
+ * Adds `key_is` to an id from a state or a table. The console's other requests return it with the id.
+ * @param {ActorId} actor
+ * @returns {ActorId}
+ */
+export function withKeyKind({ type, key }) {
+  if (!isTextKey(keyTypes.get(type) ?? "")) return { type, key };
+  return { type, key, key_is: typeof key === "string" ? "text" : "hash" };
 }
 
 /**
  * Returns an actor's path and parameters in the API, and the filter that finds it in a table.
- * @param {string} type
+ * @param {import("./schemas.js").Schema} schema
  * @param {string} key The key in the page's address.
- * @param {string} declared The type of the key.
  * @param {boolean} exists If so, the key may be a guess, and must not decide between a name and a number.
  */
-export function locate(type, key, declared = keyTypes.get(type) ?? "untyped", exists = false) {
+export function locate({ name: type, key: declared }, key, exists = false) {
   const prefix = exists && !key.startsWith("whichever:") ? "whichever:" : "";
   const sent = declared === "untyped" ? prefix + explicit(key) : key;
   const literal = declared === "u64" && /^\d+$/.test(key) ? key : `'${sent.replaceAll("'", "''")}'`;
@@ -50,17 +52,37 @@ export function locate(type, key, declared = keyTypes.get(type) ?? "untyped", ex
   return {
     path: `/actors/${encodeURIComponent(type)}/${parameters.key ? "-" : encodeURIComponent(sent)}`,
     parameters,
-    where: `${hasTextKeys(type) ? "_name" : "_key"} = ${literal}`,
+    where: `${isTextKey(declared) ? "_name" : "_key"} = ${literal}`,
   };
 }
 
 /**
  * Explains how to write a key.
- * @param {string} declared The type of the key.
+ * @param {import("./schemas.js").Schema} schema
  */
-export function keyHint(declared) {
-  if (declared === "untyped") return "The key is a name of up to 8 bytes, a number, or `hash:` and longer text.";
-  return `The key has the type \`${declared}\`: write it as it is, without a prefix.`;
+export function keyHint({ key, language }) {
+  const isPython = language === "python";
+  if (key === "untyped") {
+    const short = isPython ? "an `int`, a `str` of up to 8 bytes" : "a name of up to 8 bytes, a number";
+    return `The key is ${short}, or \`hash:\` and longer text.`;
+  }
+  return `The key has the type ${isPython ? pythonKey(key) : `\`${key}\``}: write it as it is, without a prefix.`;
+}
+
+/** @param {string} declared The type of a key. */
+function pythonKey(declared) {
+  const size = /^Text<(\d+)>$/.exec(declared)?.[1];
+  if (size) return `\`str\`, up to ${size} bytes`;
+  return declared === "Uuid" ? "`UUID`" : "`int`";
+}
+
+/**
+ * Identifies an actor in `typedKeys`. The same number is another key once a deploy has changed the type of the keys.
+ * @param {string} type
+ * @param {ActorId["key"]} key
+ */
+function identity(type, key) {
+  return `${type} ${keyTypes.get(type)} ${key}`;
 }
 
 /**
@@ -69,7 +91,7 @@ export function keyHint(declared) {
  * @param {string} typed
  */
 export function remember({ type, key }, typed) {
-  if (typeof key !== "string" && !/^(number:)?\d+$/.test(typed)) typedKeys.set(`${type} ${key}`, typed);
+  if (typeof key !== "string" && !/^(number:)?\d+$/.test(typed)) typedKeys.set(identity(type, key), typed);
 }
 
 /**
@@ -97,12 +119,11 @@ export function address(...typeAndKey) {
  * @param {ActorId} actor
  */
 export function actorLink({ type, key, tenant, key_is }, withType = true) {
-  const isText = key_is ? key_is === "text" : hasTextKeys(type) && typeof key === "string";
-  if (!isText && (key_is || hasTextKeys(type))) {
+  if (key_is === "hash") {
     return el("span", null, withType && `${type} `, el("bdi", { class: "key" }, String(key).replace(/^#?/, "#")));
   }
   const plain = String(key).replace(/^number:/, "");
-  const text = isText ? String(key) : (typedKeys.get(`${type} ${plain}`) ?? plain);
+  const text = key_is === "text" ? String(key) : (typedKeys.get(identity(type, plain)) ?? plain);
   const name = [withType && `${type} `, el("bdi", { class: "key" }, text)];
   if (tenant && tenant !== (session.tenant || session.you.tenant))
     return el("span", null, name, ` of tenant ${tenant}`);

@@ -17,9 +17,10 @@ macro_rules! files {
 }
 
 const FILES: &[(&str, &str)] = files! {
-    "actor.js" "actors.js" "api.js" "chart.js" "cluster.js" "dom.js" "events.js" "form.js" "format.js" "index.html"
-    "keys.js" "letters.js" "live.js" "login.js" "main.js" "messages.js" "node.js" "operate.js" "program.js" "shards.js"
-    "style.css" "trace.js" "views.css"
+    "actor.js" "actors.js" "api.js" "audit.js" "chart.js" "cluster.js" "consumers.js" "dialog.js" "diff.js" "dom.js"
+    "editors.js" "events.js" "form.js" "format.js" "index.html" "json.js" "keys.js" "letters.js" "live.js" "login.js"
+    "main.js" "messages.js" "node.js" "operate.js" "program.js" "schemas.js" "shards.js" "source.js" "style.css"
+    "trace.js" "types.js" "values.js" "views.css"
 };
 
 /// Returns the page, if the client accepts HTML.
