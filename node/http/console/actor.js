@@ -1,7 +1,8 @@
 // One actor: its state, its changes since the page was opened, and a form to send it messages.
 
 import { ApiError, get, lines, remove } from "./api.js";
-import { confirmation, el, fill, prose, section, table } from "./dom.js";
+import { confirmation } from "./dialog.js";
+import { el, fill, prose, section, table } from "./dom.js";
 import { messageForm } from "./form.js";
 import { count, json, plural, time } from "./format.js";
 import { address, locate, remember } from "./keys.js";

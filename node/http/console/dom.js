@@ -1,7 +1,5 @@
 // Builds and refreshes elements. A string always becomes text, never markup.
 
-export { confirmation } from "./dialog.js";
-
 /** @typedef {Node | string | number | bigint | boolean | null | undefined} Leaf Booleans and null are left out. */
 /** @typedef {Leaf | readonly Leaf[] | readonly (Leaf | readonly Leaf[])[]} Child */
 /**

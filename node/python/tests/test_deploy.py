@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import re
 import subprocess
 import sys
@@ -388,6 +389,9 @@ def test_a_service_gets_a_field_under_load_is_rolled_back_and_restored(load, tmp
                 assert command(cluster, "program", "source", "--python")["source"].endswith("# Größe\n")
                 assert command(cluster, "deploy", "--rollback")["error"]["code"] == "data_loss"
                 assert command(cluster, "deploy", "--rollback", "--drop", "counter.visits")["revision"] == 3
+                listed = [(each["file"], each["rollback_to"]) for each in command(cluster, "program")["revisions"]]
+                names = [os.path.basename(module.__file__) for module in (first, second)]
+                assert listed == [(names[0], None), (names[1], None), (names[0], 1)]
                 before = len(counts)
                 until(lambda: len(counts) > before)
             finally:

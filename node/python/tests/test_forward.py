@@ -153,7 +153,10 @@ def test_a_request_that_is_too_large_is_divided_and_a_webhook_that_is_gone_ends_
         assert "410 Gone. The events stay stored" in pager.run("forward", "--url", url, code=1).stderr
     assert (len(requests), pager.backlog()) == (1, 40)
     with webhook(lambda _: 200, bytes_max=50) as (url, requests):
-        assert "413 Payload Too Large to a single event" in pager.run("forward", "--url", url, "--attempts=1", code=1).stderr
+        assert (
+            "413 Payload Too Large to a single event"
+            in pager.run("forward", "--url", url, "--attempts=1", code=1).stderr
+        )
     with webhook(lambda _: 200, bytes_max=600) as (url, requests):
         pager.run("forward", "--url", url, "--attempts=1", "--until-empty")
     assert sorted(event["key"] for event in accepted(requests)) == list(range(40))

@@ -197,6 +197,14 @@ fn names(request: &Request, typed: Option<String>, catalog: &Catalog) -> Option<
         Request::RetryDeadLetters { filter, .. } | Request::DropDeadLetters { filter } => {
             Some(json!({"type": catalog.names_of(filter.to_type?)?.0}))
         }
+        Request::Table(wire::table::Request::Events(events::Request {
+            action: Action::Open { type_id, name, .. },
+            ..
+        })) => {
+            let (type_name, tenant) = catalog.names_of(*type_id)?;
+            let name: String = name.chars().take(KEY_CHARS_MAX).collect();
+            Some(json!({"type": type_name, "consumer": name, "tenant": tenant}))
+        }
         Request::DeadLettersOf { request, .. } => names(&request.clone().into(), typed, catalog),
         _ => None,
     }

@@ -154,9 +154,10 @@ async fn drain(console: &Console, number: NodeNumber, undo: bool) -> Result<Prev
         },
     ];
     let mut preview = Preview::new(task, format!("Drain {named}"), effects, &["node", "drain", &which]);
-    let left = Drained::predict(&status, &which, true)?.left;
-    let list = if left.is_fragile() { &mut preview.warnings } else { &mut preview.effects };
-    list.push(left.to_string());
+    for (text, is_risk) in Drained::predict(&status, &which, true)?.left.sentences() {
+        let list = if is_risk { &mut preview.warnings } else { &mut preview.effects };
+        list.push(text);
+    }
     Ok(preview.unless(node.draining, "the node is draining already"))
 }
 

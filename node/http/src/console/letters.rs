@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringhold_client::client::admin::nodes::Nodes;
 use ringhold_client::client::admin::{
-    ActorType, Admin, DeadLetter, DeadLetterList, LetterFilter, NodeNumber, letter_number,
+    ActorType, Admin, DeadLetter, DeadLetterList, LetterFilter, ListedLetter, NodeNumber, letter_number,
 };
 use ringhold_client::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
 use ringhold_client::client::text::{counted, reason_word};
@@ -14,6 +14,7 @@ use ringhold_client::client::{Detail, Reason};
 use ringhold_wire::wire::LETTERS_MAX;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 use super::actions::{Preview, Task, bad_token};
 use super::actors::types_of_any;
@@ -28,7 +29,8 @@ const LETTERS_SHOWN: u32 = 50;
 const EXAMPLES_MAX: usize = 3;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a retry waits for the handlers. A busy cluster never comes to rest.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// For each node, the highest number of the letters that are meant. A node that is left out has none.
 pub type Bounds = BTreeMap<NodeNumber, u64>;
@@ -216,11 +218,23 @@ async fn report_new_failures(
     before: &Bounds,
     outcome: &mut Outcome,
 ) -> Result<(), ringhold_client::client::Error> {
-    let is_settled = admin.client().settle(SETTLE_TIMEOUT).await.is_ok_and(|found| found.settled);
-    let (now, types) = (admin.dead_letters(&LetterFilter::default(), LETTERS_MAX).await?, admin.actor_types().await?);
     let sent: HashSet<_> = retried.letters.iter().map(|one| (one.letter.to(), &one.letter.payload)).collect();
-    let new = now.letters.iter().filter(|one| before.get(&one.node).is_none_or(|newest| one.letter.number > *newest));
-    let failed: Vec<_> = new.filter(|one| sent.contains(&(one.letter.to(), &one.letter.payload))).collect();
+    let has_failed_again = |one: &&ListedLetter| {
+        before.get(&one.node).is_none_or(|newest| one.letter.number > *newest)
+            && sent.contains(&(one.letter.to(), &one.letter.payload))
+    };
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    let (now, is_settled) = loop {
+        let is_settled = admin.client().settle(CHECK_INTERVAL).await.is_ok_and(|found| found.settled);
+        let now = admin.dead_letters(&LetterFilter::default(), LETTERS_MAX).await?;
+        let have_all_failed = now.letters.iter().filter(has_failed_again).count() >= retried.letters.len();
+        if is_settled || have_all_failed || Instant::now() >= deadline {
+            break (now, is_settled);
+        }
+        sleep(CHECK_INTERVAL).await;
+    };
+    let failed: Vec<_> = now.letters.iter().filter(has_failed_again).collect();
+    let types = admin.actor_types().await?;
     let is_partial = retried.matching > retried.letters.len() as u64;
     if !failed.is_empty() {
         let at_least = if is_partial { "at least " } else { "" };

@@ -122,11 +122,20 @@ async fn execute(admin: &Admin, task: Task) -> Result<Outcome, Error> {
     Ok(Outcome::of(match task {
         Task::Drain { node, undo: false } => {
             let drained = admin.drain(&node.to_string()).await?;
+            let risks = drained.left.sentences().into_iter().filter(|(_, is_risk)| *is_risk);
+            let risks: Vec<String> = risks.map(|(text, _)| text).collect();
             let text = drained.to_string();
-            match text.split_once('\n').filter(|_| drained.left.is_fragile()) {
-                Some((said, problems)) => return Ok(Outcome { said: said.into(), problems: problems.into() }),
-                None => text,
-            }
+            let said: Vec<&str> = text.lines().filter(|line| risks.iter().all(|risk| risk != line)).collect();
+            return Ok(Outcome {
+                said: said.join(
+                    "
+",
+                ),
+                problems: risks.join(
+                    "
+",
+                ),
+            });
         }
         Task::Drain { node, undo: true } => admin.undrain(&node.to_string()).await?.to_string(),
         Task::Migrate(moves) if moves.is_empty() => "there is nothing to move".into(),

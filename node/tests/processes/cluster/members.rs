@@ -206,6 +206,8 @@ fn who_does_not_belong_is_refused_and_told_why() {
     assert!(error.contains("no node `zz`"), "{error}");
     let error = a.fails(&["node", "remove", "b"]);
     assert!(error.contains("--yes"), "{error}");
+    assert_eq!(a.json(&["node", "drain", "b", "--check"])["draining"], true);
+    assert!(!a.json(&["cluster", "nodes"]).to_string().contains(r#""draining":true"#), "a check changes nothing");
     a.json(&["node", "drain", "b"]);
     a.json(&["node", "remove", "b", "--yes"]);
     // The removed node is notified, and exits.

@@ -77,7 +77,7 @@ fn a_replica_is_out_of_sync_until_its_file_is_repaired() {
     let has = |health: &Value, text: &str| health["reasons"].to_string().contains(text);
     let (code, damaged) =
         health(&a, "the report", |health| has(health, "cannot repair it yet") && has(health, "min_copies"));
-    assert!(code == 1 && has(&damaged, "node 2 (b) has damaged data"), "{damaged}");
+    assert!(code == 1 && has(&damaged, "node 2 (b): stored data is damaged"), "{damaged}");
     assert!(has(&damaged, "commits of device `cpu0` of node `a` wait for a replica"), "{damaged}");
     b.until_ready("the node reports it", |_, said| said.contains("degraded: stored data is damaged"));
 

@@ -111,11 +111,30 @@ fn letters(http: &Http) {
     assert_eq!((&first["key"], &first["message"]), (&json!("7"), &message));
     assert_eq!(http.shows("letters?type=&reason=poison", |_| true)["letters"], json!([]));
 
-    let which = |letter: &Value| json!({"node": letter["node"], "number": letter["number"]});
-    assert!(http.operate("retry-letter", which(&first)).1.contains("1 dead letter retried"));
-    http.post("/console/operate/drop-letter", which(&first)).fails(409, "conflict", "keeps no dead letter");
-    let again = http.shows("letters", |found| found["matching"] == 1)["letters"][0].take();
-    http.operate("drop-letter", which(&again));
+    let one = json!({"letters": [[first["node"], first["number"]]]});
+    let retried = http.post("/console/operate/retry-letters", &one).json(200);
+    assert_eq!(
+        (&retried["said"][0], &retried["problems"][0]),
+        (&json!("1 dead letter retried."), &json!("1 message failed again."))
+    );
+    http.post("/console/operate/drop-letters", one).fails(409, "conflict", "no such dead letter");
+
+    // An action leaves the letters alone that have arrived since its preview.
+    let mut by_cause = json!({"cause": "index out"});
+    by_cause["token"] = http.preview("drop-letters", &by_cause)["token"].take();
+    http.post("/actors/rod/8/tell", &message).json(202);
+    let newest = http.shows("letters?limit=1", |found| found["matching"] == 2);
+    let cursor =
+        percent_encoding::utf8_percent_encode(newest["older"].as_str().unwrap(), percent_encoding::NON_ALPHANUMERIC);
+    let older = http.shows(&format!("letters?before={cursor}"), |_| true);
+    assert_eq!(
+        (&newest["letters"][0]["key"], &older["letters"][0]["key"], &older["older"]),
+        (&json!("8"), &json!("7"), &Value::Null)
+    );
+    assert_eq!(http.shows("letters?cause=ind", |_| true)["matching"], 0);
+    assert_eq!(http.post("/console/operate/drop-letters", by_cause).json(200)["said"][0], "1 dead letter dropped.");
+    assert_eq!(http.shows("letters", |_| true)["letters"][0]["key"], "8");
+    http.operate("drop-letters", json!({}));
     assert_eq!(http.shows("letters", |_| true)["matching"], 0);
 }
 
@@ -175,9 +194,12 @@ fn shards(http: &Http) {
     assert!(said.contains("1,024 shards moved"), "{said}");
     http.shows("cluster", |cluster| cluster["devices"][0]["shards"] == 3_072);
 
-    http.operate("drain", json!({"node": 1}));
-    assert_eq!(http.preview("drain", &json!({"node": 1}))["nothing_to_do"], true);
-    http.operate("drain", json!({"node": 1, "undo": true}));
+    http.post("/console/operate/drain", json!({"node": 1})).fails(
+        409,
+        "conflict",
+        "no other node could take its shards",
+    );
+    assert_eq!(http.preview("drain", &json!({"node": 1, "undo": true}))["nothing_to_do"], true);
 }
 
 fn backups(http: &Http, files: &Path) {

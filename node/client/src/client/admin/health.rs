@@ -24,9 +24,11 @@ pub struct Problem {
 
 /// Lists a cluster's problems, the errors first.
 pub fn problems(status: &Status, balance: Option<&Balance>, reports: &Reports) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for (node, report) in status.nodes.iter().filter_map(|node| Some((node, reports.get(&node.number)?))) {
-        problems.extend(report.as_ref().err().map(|why| no_answer(node, why)));
+    let nodes = || status.nodes.iter().filter_map(|node| Some((node, reports.get(&node.number)?)));
+    // A missing node is the likely cause of the other problems.
+    let mut problems =
+        Vec::from_iter(nodes().filter_map(|(node, report)| Some(no_answer(node, report.as_ref().err()?))));
+    for (node, report) in nodes() {
         let stopped = stopped_devices(status, node, report);
         let findings = report.iter().flat_map(|health| &health.findings);
         // The line about a device that has stopped replaces the node's own.
@@ -68,7 +70,7 @@ fn of_finding(node: &Node, finding: &(Severity, String), reports: &Reports) -> P
         // A warning names its subject.
         Severity::Warning => (text.clone(), (reporters == 1).then_some(node.number)),
         _ if reporters > 1 && reporters == reports.values().flatten().count() => {
-            (format!("{text} (reported by all nodes)"), None)
+            (format!("each node that answers reports: {text}"), None)
         }
         _ => (format!("{}: {text}", node_name(node)), Some(node.number)),
     };
@@ -188,9 +190,9 @@ mod tests {
         status.nodes[2].heard_ms = Some(60_000);
         let found = lines(&status, &reports);
         let expected = [
+            "node 3 (n3) does not answer",
             "node 1 (n1): a bad file",
             "device `cpu0` of node 2 (n2) owns 8 shards, and does not run: it has failed",
-            "node 3 (n3) does not answer",
             "8 shards of silent nodes cannot be reached",
             "warning: a consumer lags",
             "warning: node 1 (n1): slow",

@@ -64,49 +64,50 @@ impl Resilience {
         }
     }
 
-    /// Returns whether one failed node can make actors unavailable.
-    pub fn is_fragile(&self) -> bool {
-        self.copies < 2 || self.may_fail == 0
+    /// Describes the state in sentences, each with whether it names a risk.
+    #[doc(hidden)]
+    pub fn sentences(&self) -> Vec<(String, bool)> {
+        let copies = match self.copies {
+            1 => {
+                "Only one copy of each actor remains: it is unavailable while its node is down, and lost with that disk"
+                    .into()
+            }
+            copies => format!("{copies} copies of each actor remain"),
+        };
+        let mut sentences = vec![(copies, self.copies == 1), (self.votes(), self.may_fail == 0)];
+        if !self.single_copies.is_empty() {
+            let devices: Vec<String> = self.single_copies.iter().map(DeviceNumber::to_string).collect();
+            let text = format!(
+                "Only one node has all of device {}, until it is copied to another: `ringhold cluster devices` shows when",
+                devices.join(", ")
+            );
+            sentences.push((text, true));
+        }
+        if self.commits_wait {
+            let text = "Too few nodes answer for `min_copies`: replies of `committed` types wait until you start or remove the others";
+            sentences.push((text.into(), true));
+        }
+        sentences
+    }
+
+    fn votes(&self) -> String {
+        let voters = if self.voters == 1 { "one node votes".into() } else { format!("{} nodes vote", self.voters) };
+        let answering =
+            if self.voters_up == self.voters { String::new() } else { format!(", of which {} answer", self.voters_up) };
+        let tolerance = match (self.voters, self.may_fail) {
+            (1, _) => "if it fails, the cluster stops".into(),
+            (_, 0) => "if one of these fails, the cluster stops".into(),
+            (_, n) if self.copies == 1 => format!("the quorum survives the loss of {n} of these"),
+            (_, 1) => "the cluster continues if one of these fails".into(),
+            (_, n) => format!("the cluster continues if {n} of these fail"),
+        };
+        format!("From then on, {voters}{answering}: {tolerance}")
     }
 }
 
 impl fmt::Display for Resilience {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.copies {
-            1 => writeln!(
-                f,
-                "Only one copy of each actor remains: it is unavailable while its node is down, and lost with that disk"
-            )?,
-            copies => writeln!(f, "{copies} copies of each actor remain")?,
-        }
-        match self.voters {
-            1 => write!(f, "From then on, one node votes")?,
-            voters => write!(f, "From then on, {voters} nodes vote")?,
-        }
-        if self.voters_up != self.voters {
-            write!(f, ", of which {} answer", self.voters_up)?;
-        }
-        match (self.voters, self.may_fail) {
-            (1, _) => write!(f, ": if it fails, the cluster stops")?,
-            (_, 0) => write!(f, ": if one of these fails, the cluster stops")?,
-            (_, n) if self.copies == 1 => write!(f, ": the quorum survives the loss of {n} of these")?,
-            (_, 1) => write!(f, ": the cluster continues if one of these fails")?,
-            (_, n) => write!(f, ": the cluster continues if {n} of these fail")?,
-        }
-        if !self.single_copies.is_empty() {
-            let devices: Vec<String> = self.single_copies.iter().map(DeviceNumber::to_string).collect();
-            write!(
-                f,
-                "\nOnly one node has all of device {}, until it is copied to another: `ringhold cluster devices` shows when",
-                devices.join(", ")
-            )?;
-        }
-        if self.commits_wait {
-            f.write_str(
-                "\nToo few nodes answer for `min_copies`: replies of `committed` types wait until you start or remove the others",
-            )?;
-        }
-        Ok(())
+        f.write_str(&self.sentences().into_iter().map(|(text, _)| text).collect::<Vec<_>>().join("\n"))
     }
 }
 
@@ -159,6 +160,6 @@ mod tests {
         status.nodes[2].draining = true;
         let second = Resilience::after(&status, &[], Some(2));
         let text = second.to_string();
-        assert!(second.is_fragile() && text.starts_with("Only one copy") && !text.contains("continues"), "{text}");
+        assert!(second.sentences()[0].1 && text.starts_with("Only one copy") && !text.contains("continues"), "{text}");
     }
 }

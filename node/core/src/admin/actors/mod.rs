@@ -45,11 +45,13 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(1);
 const TRACED_MAX: usize = 512;
 /// The time between the two counts of an actor's messages.
 const COUNTED_FOR: Duration = Duration::from_millis(500);
+/// How long a count waits behind an actor's messages.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most actors that a node reports, and how many candidates it measures for each of them.
 const BUSY_MAX: usize = 100;
 const COUNTED_OF_EACH: usize = 3;
 /// How long another node has to report its busiest actors.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Asks the actors of a node. Clones share the router.
 #[derive(Clone)]
@@ -270,6 +272,7 @@ impl Actors {
         let mut traced: Vec<(ActorId, u32)> = self.traced(type_id).into_iter().collect();
         traced.retain(|(id, _)| seen.iter().all(|(other, _)| other != id));
         traced.sort_by_key(|(id, times)| (std::cmp::Reverse(*times), id.type_id, id.key));
+        let running: Vec<ActorId> = seen.iter().map(|(id, _)| *id).collect();
         let own = tenant.and_then(|tenant| self.router.catalog.own_ids(Tenant(tenant)));
         let is_shown = |id: &ActorId| own.as_ref().is_none_or(|own| own.contains(&id.type_id));
         let ids = seen.into_iter().chain(traced).map(|(id, _)| id).filter(is_shown);
@@ -278,7 +281,10 @@ impl Actors {
         sleep(COUNTED_FOR).await;
         let after = self.count(&ids).await?;
         let per_second = |id: &ActorId| {
-            let ((then, had), (now, has)) = (before.get(id)?, after.get(id)?);
+            let (Some((then, had)), Some((now, has))) = (before.get(id), after.get(id)) else {
+                // Its handlers are too slow for a count, which makes it the actor that the operator looks for.
+                return running.contains(id).then_some(0);
+            };
             let (us, messages) = (now.us().checked_sub(then.us())?, has.checked_sub(*had)?);
             (us > 0 && messages > 0).then(|| (u128::from(messages) * 1_000_000 / u128::from(us)) as u64)
         };
@@ -336,7 +342,7 @@ impl Actors {
         let asked = ids.iter().map(|id| {
             let (actors, id) = (self.clone(), *id);
             async move {
-                match actors.ask_actor(id, None, Inspected::NO_BYTES).await {
+                match timeout(COUNT_TIMEOUT, actors.ask_actor(id, None, Inspected::NO_BYTES)).await.ok()? {
                     Ok((header, payload)) => {
                         Some(Ok((id, (Hlc(header.hlc), Form::split(Inspected::split(&payload)?.0.handled).0))))
                     }
