@@ -1,8 +1,8 @@
-//! The header `Accept` (RFC 9110, section 12.5.1).
+//! The headers `Accept` and `Accept-Encoding` (RFC 9110, section 12.5).
 
 use std::cmp::Reverse;
 
-use hyper::header::{ACCEPT, HeaderMap};
+use hyper::header::{ACCEPT, ACCEPT_ENCODING, HeaderMap};
 use mediatype::names::{_STAR, Q};
 use mediatype::{MediaType, MediaTypeList, ReadParams};
 
@@ -24,6 +24,12 @@ pub fn preferred(headers: &HeaderMap, content_types: &[&str]) -> Option<usize> {
 pub fn names(headers: &HeaderMap, content_type: &str) -> bool {
     MediaType::parse(content_type)
         .is_ok_and(|wanted| ranges(headers).any(|(range, quality)| quality > 0 && range.essence() == wanted))
+}
+
+/// Returns whether a client names gzip without a quality, as browsers do. Every client can read the uncompressed form.
+pub fn takes_gzip(headers: &HeaderMap) -> bool {
+    let values = headers.get_all(ACCEPT_ENCODING).into_iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).any(|coding| coding.trim() == "gzip")
 }
 
 /// Returns each media range with its quality, in thousandths.

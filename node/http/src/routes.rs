@@ -61,7 +61,7 @@ async fn authenticate(server: &Server, request: Request) -> Result<Response, Err
         (&Method::GET, ["metrics"]) => return Ok(metrics::scrape(server)),
         (_, ["" | "ready" | "metrics"]) => return Err(Error::method(&method, GET)),
         (_, ["console", name]) => {
-            if let Some(file) = console::file(name) {
+            if let Some(file) = console::file(name, &request) {
                 return if method == Method::GET { Ok(file) } else { Err(Error::method(&method, GET)) };
             }
         }

@@ -1,6 +1,11 @@
 //! The files of the page, which are compiled into the binary from `node/http/console`.
 
-use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY};
+use std::io::Read;
+use std::sync::OnceLock;
+
+use flate2::Compression;
+use flate2::bufread::GzEncoder;
+use hyper::header::{CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY};
 
 use crate::accept;
 use crate::body::{self, Request, Response};
@@ -25,18 +30,29 @@ const FILES: &[(&str, &str)] = files! {
 
 /// Returns the page, if the client accepts HTML.
 pub fn page(request: &Request) -> Option<Response> {
-    accept::names(request.headers(), "text/html").then(|| file("index.html")).flatten()
+    accept::names(request.headers(), "text/html").then(|| file("index.html", request)).flatten()
 }
 
-pub fn file(name: &str) -> Option<Response> {
-    let (_, text) = FILES.iter().find(|(known, _)| *known == name)?;
+pub fn file(name: &str, request: &Request) -> Option<Response> {
+    static COMPRESSED: [OnceLock<Vec<u8>>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
+    let index = FILES.iter().position(|(known, _)| *known == name)?;
+    let text = FILES[index].1.as_bytes();
     let content_type = match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         _ => "text/javascript; charset=utf-8",
     };
-    let mut response = body::whole(content_type, *text);
+    let is_compressed = accept::takes_gzip(request.headers());
+    let mut response =
+        body::whole(content_type, if is_compressed { COMPRESSED[index].get_or_init(|| gzip(text)) } else { text });
+    response.headers_mut().extend(is_compressed.then_some((CONTENT_ENCODING, HeaderValue::from_static("gzip"))));
     response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     response.headers_mut().insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     Some(response)
+}
+
+fn gzip(text: &[u8]) -> Vec<u8> {
+    let mut compressed = Vec::new();
+    GzEncoder::new(text, Compression::default()).read_to_end(&mut compressed).expect("reading memory cannot fail");
+    compressed
 }

@@ -13,6 +13,7 @@ use crate::cli::output::{Output, Table};
 use crate::cli::{Globals, connect};
 use crate::client::admin::nodes::Nodes;
 use crate::client::admin::{Admin, Grant, IssuedCertificate, Permission, TokenRequest};
+use crate::client::dynamic::check_other_tenant;
 use crate::client::text::explain;
 use crate::client::{self, Code};
 use crate::exit::{self, Failure};
@@ -83,7 +84,11 @@ fn create(options: &Create, globals: &Globals, output: Output) -> Result<(), Fai
     let request = TokenRequest::new(Grant { tenant: tenant.clone(), role: *role }, name, *valid)?;
     let token = match authority {
         Some(authority) => request.sign_with(authority)?,
-        None => connect::run(globals, async |admin| Ok(admin.issue_token(request).await?))?,
+        None => connect::run(globals, async |admin| {
+            // The node refuses an unknown tenant too, but suggests no other name.
+            check_other_tenant(&admin.tenancy().await?, tenant)?;
+            Ok(admin.issue_token(request).await?)
+        })?,
     };
     let (serial, expires) = (token.serial(), utc(token.expires_s() * 1_000_000));
     output.result(json!({"token": token.to_string(), "serial": serial, "expires": expires}), || {

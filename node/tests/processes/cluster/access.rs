@@ -12,8 +12,7 @@ fn a_node_without_the_authoritys_key_has_certificates_issued_and_changes_are_aud
 
     let shop = place.folder("shop");
     let shop = shop.to_str().unwrap();
-    a.json(&["cluster", "tenant", "shop", "--yes"]);
-    let issued = b.json(&["cluster", "certificate", "--role", "use", "--tenant", "shop", "--out", shop]);
+    let issued = b.json(&["cluster", "certificate", "--role", "use", "--name", "shop", "--out", shop]);
     let serial = issued["serial"].as_str().unwrap();
     let as_shop = |args: &[&str]| a.run(&[args, &["--tls", shop]].concat());
     let add = ["actor", "ask", "counter", "7", r#"{"Add": {"amount": 5}}"#];

@@ -148,7 +148,8 @@ fn what_cannot_be_moved_is_told_and_is_no_success() {
     let a = place.start("a", &[]);
     let (code, stdout, _) = a.run(&["cluster", "rebalance"]);
     assert_eq!((code, stdout.as_str()), (0, "there is nothing to move\n"));
-    a.json(&["node", "drain", "a"]);
+    assert!(a.fails(&["node", "drain", "a"]).contains("no other node could take its shards"));
+    a.json(&["cluster", "settings", "weights=0=0"]);
     let (code, stdout, _) = a.run(&["cluster", "rebalance"]);
     assert_eq!(code, 1, "{stdout}");
     assert!(stdout.contains("nothing was moved") && stdout.contains("have nowhere to go"), "{stdout}");

@@ -67,9 +67,11 @@ fn page(http: &Http) {
         assert_eq!(answer.header("content-type"), Some(&*format!("text/{expected}; charset=utf-8")), "{name}");
         let text = answer.text(200);
         assert!(text == fs::read_to_string(folder.join(&name)).unwrap(), "{name}");
-        bytes += text.len();
+        let compressed = http.send("HEAD", &format!("/console/{name}"), "Accept-Encoding: br, gzip\r\n", "");
+        assert_eq!(compressed.header("content-encoding"), Some("gzip"));
+        bytes += compressed.header("content-length").unwrap().parse::<usize>().unwrap();
     }
-    assert!(bytes < 150_000, "{bytes}");
+    assert!(bytes < 150_000, "a browser downloads {bytes} bytes");
     let page = http.send("GET", "/", "Accept: text/html,*/*\r\n", "");
     let policy = page.header("content-security-policy").unwrap();
     assert!(policy.starts_with("default-src 'none'") && policy.contains("frame-ancestors 'none'"), "{policy}");
@@ -150,6 +152,7 @@ fn wrong_input(http: &Http) {
         ("tenant", json!({"name": "a", "memory": "4GB"}), "4GiB"),
         ("remove-tenant", json!({"name": "a"}), "no tenant `a`"),
         ("certificate", json!({"role": "use", "tenant": "../a"}), "a tenant's name"),
+        ("certificate", json!({"role": "use", "tenant": "shop"}), "no tenant `shop`"),
         ("certificate", json!({"role": "node"}), "`observe`"),
         ("revoke", json!({"serial": "client.pem"}), "hexadecimal"),
     ] {
@@ -173,7 +176,6 @@ fn warnings(http: &Http) {
     for (action, parameters, words) in [
         ("revoke", json!({"serial": "abcdef"}), "No node has a record"),
         ("setting", json!({"name": "kinds", "value": "cpu,cuda"}), "of the kind `cuda`."),
-        ("certificate", json!({"role": "use", "tenant": "shop"}), "no tenant `shop`"),
     ] {
         let preview = http.preview(action, &parameters);
         assert!(preview["warnings"].to_string().contains(words), "{preview}");
