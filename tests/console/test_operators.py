@@ -217,14 +217,16 @@ def test_python_is_shown_with_its_line_numbers_and_compared_across_a_rollback(co
     expect(changes).to_contain_text("the same text")
 
 
-def test_lines_that_run_are_compared_without_indentation(console, page):
-    def revision(number, is_whole, lines):
-        body = {"file": "shop.py", "source": str(number)}
-        body["python"] = [{"file": "shop.py", "is_whole": is_whole, "lines": lines}]
+def test_a_whole_file_and_an_excerpt_are_compared_by_the_lines_that_run(console, page):
+    def revision(number, running, whole=None):
+        excerpts = [{"file": "shop.py", "is_whole": False, "lines": running}]
+        python = [{"file": "shop.py", "is_whole": True, "lines": whole}] if whole else excerpts
+        body = {"file": "shop.py", "source": str(number), "python": python, "excerpts": excerpts}
         page.route(f"{console.url}/console/program/{number}", lambda route: route.fulfill(json=body))
 
-    revision(1, False, [[4, "def add(self):"], [9, "return 1"]])
-    revision(2, True, [[1, "    def add(self):"], [2, "        return 2"]])
+    revision(1, [[4, "def add(self):"], [9, "return 1"]])
+    whole = [[1, "class Cart:"], [2, "    def add(self):"], [3, "        return 2"]]
+    revision(2, [[2, "def add(self):"], [3, "return 2"]], whole)
     console.open("program/1")
     expect(region(page, "Source")).to_contain_text("only the lines of this file that run")
     expect(region(page, "Source").locator("[data-number='9']")).to_have_text("return 1")

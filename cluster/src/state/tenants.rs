@@ -5,7 +5,7 @@
 //! the removal.
 
 use ringhold_actor::tenant::TENANTS_MAX;
-use ringhold_wire::tls::{DEFAULT_TENANT, Principal, check_tenant, utc};
+use ringhold_wire::tls::{DEFAULT_TENANT, Principal, check_tenant, unhex, utc};
 use serde::{Deserialize, Serialize};
 
 use super::{Outcome, Quota, Refused, State};
@@ -111,6 +111,9 @@ impl State {
         }
         self.remove_consumers(|consumer| consumer.opening.tenant == number);
         self.tenants.remove(&number);
+        // Its tokens are refused anyway, but must not be listed as valid. Versions up to 6 left them alone.
+        let tokens = self.access_tokens.values().filter(|token| now_us > 0 && token.grant.tenant == name);
+        self.revoked.extend(tokens.filter_map(|token| Some((unhex(&token.serial)?, token.expires_s))));
         self.removed_tenants.insert(number, Tombstone { name, removed_us: now_us });
         Ok(Outcome::Done)
     }

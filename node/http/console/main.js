@@ -138,7 +138,9 @@ function showSignIn(refusal) {
 function showSilence(error) {
   const reason = error instanceof ApiError && error.status !== 0 ? error.text : null;
   const what = error instanceof ApiError && error.status === 0 ? "`ringhold http`" : "The cluster";
-  const headline = el("b", null, prose(`${what} does not answer, since ${time(silentSinceUs)}.`));
+  const isRefused = error instanceof ApiError && error.details.code === "certificate";
+  const verb = isRefused ? "refuses the console's certificate" : "does not answer";
+  const headline = el("b", null, prose(`${what} ${verb}, since ${time(silentSinceUs)}.`));
   const old = answeredUs ? ` The data below is old: it is from ${time(answeredUs)}.` : null;
   const remedy = what === "The cluster" ? " No actor can be reached. Restart the nodes" : " Restart it";
   const why = reason ? el("small", null, prose(reason)) : null;
@@ -148,7 +150,7 @@ function showSilence(error) {
       "p",
       { class: "notice error" },
       headline,
-      `${remedy}, or check the network.`,
+      isRefused ? " Issue another one." : `${remedy}, or check the network.`,
       old,
       " This page keeps trying.",
       why,

@@ -5,8 +5,9 @@ import { el, fill } from "./dom.js";
 import { plural } from "./format.js";
 
 /**
- * The answer of `/console/program/N`. `source` is Rust, and is a translation if there is `python`.
- * @typedef {{file: string, source: string, python: SourceFile[] | null}} Source
+ * The answer of `/console/program/N`. `source` is Rust, and is a translation if there is `python`. `excerpts` has
+ * the lines of Python that run.
+ * @typedef {{file: string, source: string, python: SourceFile[] | null, excerpts: SourceFile[]}} Source
  * @typedef {{file: string, is_whole: boolean, lines: Line[]}} SourceFile
  * @typedef {[number, string]} Line
  * @typedef {{older?: Line, newer?: Line}} Row A line of a difference. An unchanged one has both sides.
@@ -66,8 +67,10 @@ function translation(source) {
  * @param {Source} newer
  */
 export function difference(older, newer) {
-  const pairs =
-    older.python && newer.python ? pairFiles(older.python, newer.python) : [[rustFile(older), rustFile(newer)]];
+  // Beside an excerpt, the other lines of a whole file would look like a change.
+  const isMixed = older.python?.[0].is_whole !== newer.python?.[0].is_whole;
+  const [from, to] = [older, newer].map(({ python, excerpts }) => python && (isMixed ? excerpts : python));
+  const pairs = from?.length && to?.length ? pairFiles(from, to) : [[rustFile(older), rustFile(newer)]];
   const figures = pairs.map(([before, after]) => fileDifference(before, after)).filter(Boolean);
   if (figures.length > 0) return figures;
   const isSame = older.source === newer.source;

@@ -29,12 +29,18 @@ def test_status_and_nodes_have_their_annotated_fields(cluster):
     assert sum(node["shards"] for node in nodes) == status["shards"]
 
 
-def test_a_node_is_drained_by_name_and_the_last_one_is_not_removed(own):
-    drained = own.admin.drain("node-1")
-    assert (drained["node"], drained["draining"], drained["shards"]) == (1, True, 4096)
-    assert own.admin.nodes()[0]["draining"]
-    own.admin.drain(1, undo=True)
-    assert not own.admin.nodes()[0]["draining"]
+def test_a_node_is_drained_by_name():
+    with ringhold.start(nodes=2, timeout=120) as cluster:
+        drained = cluster.admin.drain("node-2")
+        assert (drained["node"], drained["draining"], drained["left"]["copies"]) == (2, True, 1)
+        assert cluster.admin.nodes()[1]["draining"]
+        cluster.admin.drain(2, undo=True)
+        assert not cluster.admin.nodes()[1]["draining"]
+
+
+def test_the_last_node_is_neither_drained_nor_removed(own):
+    with pytest.raises(ringhold.Error, match="no other node could take its shards"):
+        own.admin.drain("node-1")
     with pytest.raises(ringhold.Error, match="no node `node-9`"):
         own.admin.drain("node-9")
     with pytest.raises(ringhold.Error) as refused:
@@ -92,7 +98,7 @@ def test_an_issued_certificate_grants_its_role_until_it_is_revoked(own, tmp_path
     with ringhold.connect(own.address, tls=issued["folder"], timeout=60) as observer:
         assert observer.admin.nodes()[0]["name"] == "node-1"
         with pytest.raises(ringhold.Denied, match="`operate`"):
-            observer.admin.drain(1)
+            observer.admin.drain(1, undo=True)
 
     with pytest.raises(ValueError, match="hexadecimal"):
         own.admin.revoke("client.pem")

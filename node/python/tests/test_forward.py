@@ -196,18 +196,18 @@ def test_the_process_list_shows_no_secret(nodes, tmp_path, in_files):
     assert (requests[0]["path"], requests[0]["headers"]["Authorization"]) == ("/hidden/%C3%A9", "Bearer hidden")
 
 
-def test_the_commands_wait_for_a_cluster_that_is_down_at_their_start(tmp_path):
-    with ringhold.start(actors=Plane, data_dir=tmp_path, timeout=120) as cluster:
+def test_the_commands_wait_for_a_cluster_that_is_down_at_their_start():
+    with ringhold.start(actors=Plane, timeout=120) as cluster:
         command = Pager(cluster, "early", 1).command("follow", "--until-empty")
-        address = cluster.address
-    command[command.index("120s")] = "1s"
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as following:
-        try:
-            assert "trying again" in following.stderr.readline()
-            with ringhold.start(actors=Plane, data_dir=tmp_path, config={"node": {"listen": address}}, timeout=120):
+        command[command.index("120s")] = "3s"
+        cluster.nodes[0].kill()
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as following:
+            try:
+                assert "trying again" in following.stderr.readline()
+                cluster.nodes[0].restart()
                 assert "Late" in following.communicate(timeout=120)[0] and following.returncode == 0
-        finally:
-            following.kill()
+            finally:
+                following.kill()
 
 
 def test_wrong_arguments_are_refused_before_the_consumer_is_opened(nodes, tmp_path):
@@ -220,6 +220,7 @@ def test_wrong_arguments_are_refused_before_the_consumer_is_opened(nodes, tmp_pa
             ["--url", url, "--secret-file", tmp_path / "secret"],
             ["--url", url, "--secret-file", "hunter2"],
             ["--url", url, "--header", "hunter2"],
+            ["--url-file", f"{url}hunter2"],
             ["--url", url, "--batch", "0"],
         ):
             assert "hunter2" not in pager.run("forward", *flags, code=2).stderr

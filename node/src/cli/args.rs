@@ -136,7 +136,7 @@ pub(super) enum Command {
 
     /// Serve actors, tables and the console over HTTP, until SIGTERM or SIGINT
     ///
-    /// Without --login, anyone who can connect acts with the gateway's certificate. /openapi.json describes the requests,
+    /// Without --login, it serves only this user, with the gateway's certificate. /openapi.json describes the requests,
     /// and --deadline is their default timeout. With --json, the command prints one line with its address once it listens.
     Http(http::Options),
 

@@ -1,6 +1,5 @@
 //! `deadletter`: the messages that the nodes of a cluster could not deliver.
 
-use ringhold_wire::tls::DEFAULT_TENANT;
 use serde_json::{Value, json};
 
 use super::output::{Output, Table, counted, number};
@@ -30,7 +29,8 @@ fn list(globals: &Globals, which: &WhichLetters, limit: u32, output: Output) -> 
             found.letters.iter().map(|listed| DecodedLetter::listed(&found, listed, &types)).collect();
         let letters: Vec<&Value> = decoded.iter().map(|letter| &letter.json).collect();
         let value = json!({"matching": found.matching, "letters": letters, "silent": found.silent});
-        output.result(value, || list_text(&found, &decoded, has_several_nodes(admin)));
+        output
+            .result(value, || list_text(&found, &decoded, filter != LetterFilter::default(), has_several_nodes(admin)));
         Ok(exit::OK)
     })
 }
@@ -103,9 +103,6 @@ fn letter_text(
     }
     fact("to", decoded.to.clone());
     fact("from", decoded.from.clone());
-    if let Some(tenant) = letter.tenant.as_ref().filter(|tenant| *tenant != DEFAULT_TENANT) {
-        fact("tenant", tenant.clone());
-    }
     fact("why", decoded.why.clone());
     let by = if letter.device.is_empty() { String::new() } else { format!(", by {}", letter.device) };
     fact("abandoned", format!("{} UTC{by}", utc(letter.at_us)));
@@ -123,10 +120,10 @@ fn letter_text(
     text
 }
 
-fn list_text(found: &DeadLetterList, decoded: &[DecodedLetter], with_node: bool) -> String {
+fn list_text(found: &DeadLetterList, decoded: &[DecodedLetter], is_filtered: bool, with_node: bool) -> String {
     let silent: String = found.silent.iter().map(|silent| format!("{silent}\n")).collect();
     if found.matching == 0 {
-        return format!("no dead letters are kept\n{silent}");
+        return format!("no dead letters are kept{}\n{silent}", if is_filtered { " that match" } else { "" });
     }
     let mut table = Table::new([">NUMBER", ">NODE", "TIME (UTC)", "FROM", "TO", "MESSAGE", "WHY"]);
     for (listed, decoded) in found.letters.iter().zip(decoded) {

@@ -54,7 +54,11 @@ async fn cluster(admin: &Admin, output: Output) -> Result<u8, Failure> {
     let (lines, scrubs): (Vec<String>, Vec<Value>) = scrubs.unzip();
     let ok = reasons.is_empty();
     output.result(json!({"cluster": ok, "reasons": reasons, "warnings": warnings, "scrubs": scrubs}), || {
-        let mut text = format!("the cluster is {}\n", if ok { "well" } else { "not well" });
+        let mut text = match warnings.len() as u64 {
+            _ if !ok => "the cluster is not well\n".into(),
+            0 => "the cluster is well\n".into(),
+            count => format!("the cluster is well, apart from {}\n", counted(count, "warning")),
+        };
         text.extend(reasons.iter().map(|reason| printable(reason) + "\n"));
         text.extend(warnings.iter().map(|warning| format!("warning: {}\n", printable(warning))));
         text + &lines.concat()

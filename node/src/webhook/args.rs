@@ -31,7 +31,7 @@ pub struct WebhookArgs {
     url: Option<String>,
 
     /// A file with that URL, for one that contains a secret
-    #[arg(long, value_name = "FILE", conflicts_with = "url", value_parser = path())]
+    #[arg(long, value_name = "FILE", conflicts_with = "url")]
     url_file: Option<PathBuf>,
 
     /// A file with the secret that signs the requests: `whsec_`, and 24 to 64 random bytes in Base64
@@ -126,8 +126,11 @@ fn parse_url(text: &str) -> Result<Url, &'static str> {
 
 fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     let parse = |(name, value): (&str, &str)| Some((name.parse().ok()?, value.trim().parse().ok()?));
-    let (name, value): (HeaderName, _) =
+    let (name, value): (HeaderName, HeaderValue) =
         text.split_once(':').and_then(parse).ok_or("write 'NAME: VALUE' on one line")?;
+    if value.is_empty() {
+        return Err(format!("`{name}` has no value"));
+    }
     if RESERVED.contains(&name.as_str()) { Err(format!("the command sets `{name}` itself")) } else { Ok((name, value)) }
 }
 
@@ -162,7 +165,7 @@ mod tests {
     #[test]
     fn a_header_is_one_line_and_cannot_replace_the_signature() {
         assert_eq!(parse_header("X-Team:  a: b ").unwrap().1, "a: b");
-        for header in ["X-Team", ": a", "X: a\r\nY: b", "Webhook-Signature: v1,a", "Content-Length: 0"] {
+        for header in ["X-Team", "X-Team: ", ": a", "X: a\r\nY: b", "Webhook-Signature: v1,a", "Content-Length: 0"] {
             assert!(parse_header(header).is_err(), "{header}");
         }
     }

@@ -33,23 +33,25 @@ pub fn files<'a>(stored_name: &str, text: &'a str) -> Vec<PythonFile<'a>> {
     if !is_translation(text) {
         return Vec::new();
     }
+    let mut files = excerpts(text);
+    let lines: Vec<_> = (1..).zip(text.lines().filter_map(|line| line.strip_prefix(WHOLE))).collect();
+    if !lines.is_empty() {
+        let file = Path::new(stored_name).with_extension("py").to_string_lossy().into_owned();
+        // Quotes have only ASCII.
+        files.retain(|quoted| quoted.file != file.replace(|c: char| !c.is_ascii(), "?"));
+        files.insert(0, PythonFile { file, is_whole: true, lines });
+    }
+    files
+}
+
+/// Returns the lines that a translation quotes, by file.
+pub fn excerpts(text: &str) -> Vec<PythonFile<'_>> {
     let mut quoted = BTreeMap::<&str, BTreeMap<u32, &str>>::new();
     for (file, number, line) in text.lines().filter_map(quote) {
         quoted.entry(file).or_default().insert(number, line);
     }
-    let lines: Vec<_> = (1..).zip(text.lines().filter_map(|line| line.strip_prefix(WHOLE))).collect();
-    let whole = (!lines.is_empty()).then(|| {
-        let file = Path::new(stored_name).with_extension("py").to_string_lossy().into_owned();
-        // Quotes have only ASCII.
-        quoted.remove(&*file.replace(|c: char| !c.is_ascii(), "?"));
-        PythonFile { file, is_whole: true, lines }
-    });
-    let excerpt = |(file, lines): (&str, BTreeMap<_, _>)| PythonFile {
-        file: file.into(),
-        is_whole: false,
-        lines: Vec::from_iter(lines),
-    };
-    whole.into_iter().chain(quoted.into_iter().map(excerpt)).collect()
+    let files = quoted.into_iter();
+    files.map(|(file, lines)| PythonFile { file: file.into(), is_whole: false, lines: Vec::from_iter(lines) }).collect()
 }
 
 /// Returns the name under which users know a revision's file.

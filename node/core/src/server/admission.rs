@@ -65,10 +65,10 @@ pub(super) fn admit_client(
     let is_for_other_node = hello.lane.node != 0 && hello.lane.node != home.number && is_of_this_cluster;
     // Any node serves an administrator's requests. But a lane with messages would keep replacing the client's own lane to this node.
     let may_administer = hello.admin && !(is_for_other_node && (hello.lane.first > 1 || hello.lane.again > 0));
-    let refused = if ingress.is_revoked(&principal.serial) {
-        Some(Refused::Certificate(REVOKED.into()))
-    } else if let Err(why) = &tenant {
+    let refused = if let Err(why) = &tenant {
         Some(Refused::Certificate(why.clone()))
+    } else if ingress.is_revoked(&principal.serial) {
+        Some(Refused::Certificate(REVOKED.into()))
     } else if shared.draining.is_set() {
         Some(Refused::Stopping)
     } else if ingress.stands_by() && (!hello.admin || hello.lane.first > 1 || hello.lane.again > 0) {

@@ -3,6 +3,7 @@
 use ringhold_actor::id::Key;
 use ringhold_cluster::state::sha256_of;
 use ringhold_wire::wire::program::{Deploy, DeploySource};
+use ringhold_wire::wire::python;
 use ringhold_wire::wire::{EditRequest, EditResponse, EditStep, Existing};
 use serde_json::{Value, json};
 
@@ -32,7 +33,9 @@ pub(super) fn describe(request: &EditRequest, catalog: &Catalog) -> Value {
 pub(super) fn describe_deploy(Deploy { source, edits, is_check, .. }: &Deploy) -> Value {
     let short = |text: &str| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
     let (name, mut what) = match source {
-        DeploySource::File { file, text } => ("Deploy", json!({"file": short(file), "sha256": sha256_of(text)})),
+        DeploySource::File { file, text } => {
+            ("Deploy", json!({"file": short(&python::shown_name(file, text)), "sha256": sha256_of(text)}))
+        }
         DeploySource::Rollback(revision) => ("Rollback", json!({"to": revision})),
     };
     what["check"] = (*is_check).into();

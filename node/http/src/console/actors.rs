@@ -1,8 +1,8 @@
 //! `/console/types` and `/console/busy`: the actors of all nodes.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringhold_actor::registry::ACTOR_OVERHEAD_BYTES;
 use ringhold_client::client;
@@ -14,9 +14,10 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::keys::{Keys, Reported};
-use super::{Answer, RECENT, silent_json};
+use super::{Answer, RECENT};
 
 const BUSY_SHOWN: u32 = 20;
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The last counts of the nodes, and when they came.
 pub type Earlier = Option<(Instant, BTreeMap<NodeNumber, Vec<ActorType>>)>;
@@ -58,20 +59,17 @@ pub async fn types(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
 }
 
 pub async fn busy(nodes: &Arc<Nodes>) -> Answer {
-    const WHICH: Busy = Busy { type_id: None, limit: BUSY_SHOWN, all_nodes: false, tenant: None };
-    let (types, busy) =
-        tokio::join!(types_of_any(nodes), nodes.each(|admin| async move { admin.busy_actors(WHICH).await }));
-    let (busy, types) = (busy.at_least_one()?, types?);
-    let mut all: Vec<_> =
-        busy.answered.iter().flat_map(|(node, busy)| busy.actors.iter().map(move |one| (node, one))).collect();
-    all.sort_by_key(|(_, (actor, _))| Reverse(actor.per_second));
-    all.truncate(BUSY_SHOWN as usize);
+    const WHICH: Busy = Busy { type_id: None, limit: BUSY_SHOWN, all_nodes: true, tenant: None };
+    // One node asks the others: one with slow handlers takes seconds longer, and would count as silent here.
+    let (node, types) =
+        nodes.any(|admin| async move { Ok((admin.client().welcome().number, admin.actor_types().await?)) }).await?;
+    let busy = nodes.one(node, |admin| async move { admin.within(BUSY_TIMEOUT).busy_actors(WHICH).await }).await?;
     let reported: Vec<Reported> =
-        all.iter().map(|(_, (actor, tenant))| (actor.type_id, actor.key.into(), tenant.clone())).collect();
+        busy.actors.iter().map(|(actor, tenant)| (actor.type_id, actor.key.into(), tenant.clone())).collect();
     let keys = Keys::look_up(nodes, &types, reported.clone()).await;
-    let actors = all.into_iter().zip(&reported).map(|((node, (actor, tenant)), reported)| {
-        let BusyActor { device, per_second, .. } = actor;
+    let actors = busy.actors.iter().zip(&reported).map(|((actor, tenant), reported)| {
+        let BusyActor { node, device, per_second, .. } = actor;
         keys.describe(reported, json!({"tenant": tenant, "node": node, "device": device, "per_second": per_second}))
     });
-    Ok(json!({"actors": actors.collect::<Value>(), "silent": silent_json(&busy)}))
+    Ok(json!({"actors": actors.collect::<Value>(), "silent": busy.silent}))
 }

@@ -21,5 +21,6 @@ pub async fn source(nodes: &Arc<Nodes>, revision: &str) -> Answer {
     let files = python::files(&source.revision.file, &source.text);
     let mut value = source_json(&source);
     value["python"] = json!((!files.is_empty()).then_some(files));
+    value["excerpts"] = json!(python::excerpts(&source.text));
     Ok(value)
 }

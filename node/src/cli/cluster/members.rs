@@ -11,6 +11,8 @@ use crate::client::admin::report::is_silent;
 use crate::client::admin::{Drained, Resilience, find_node};
 use crate::exit::{self, Failure};
 
+const KEEP_DISK: &str = "Keep its disk until `ringhold cluster token` works: it may have the only copy of the authority's key (`tls/ca.key`)";
+
 pub fn drain(globals: &Globals, which: &str, draining: bool, output: Output) -> Result<u8, Failure> {
     connect::run(globals, async |admin| {
         let drained = if draining { admin.drain(which).await? } else { admin.undrain(which).await? };
@@ -64,6 +66,9 @@ pub fn remove(globals: &Globals, which: &[String], loses: bool, yes: bool, outpu
                     counted(owning.iter().map(|node| u64::from(node.shards)).sum(), "shard")
                 );
             }
+            if found.iter().any(|node| is_silent(node)) {
+                what += &format!("\n{KEEP_DISK}");
+            }
             output.confirm(&what, if found.len() == 1 { "Remove it?" } else { "Remove them?" })?;
         }
         for gone in &found {
@@ -89,8 +94,7 @@ pub fn remove(globals: &Globals, which: &[String], loses: bool, yes: bool, outpu
                 text += "Other nodes continue from their replicas: their logs show which\n";
             }
             if found.iter().any(|node| is_silent(node)) {
-                text += "Keep its disk until `ringhold cluster token` works: it may have the only copy of the authority's key \
-                         (`tls/ca.key`)\n";
+                text += &format!("{KEEP_DISK}\n");
             }
             text
         });

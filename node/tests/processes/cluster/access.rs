@@ -222,6 +222,7 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
     assert!(a.fails(&["cluster", "tenant", "default", "--remove", "--yes"]).contains("cannot be removed"));
     a.json(&["cluster", "tenant", "shop", "--yes"]);
     a.json(&issue);
+    a.json(&["http", "token", "create", "--name", "till", "--role", "use", "--tenant", "shop"]);
     assert_eq!(shop.add(7, 2), Ok(2));
     assert!(a.fails(&remove[..4]).contains("--yes"));
     assert!(shop.run(&remove).2.contains("only clients of the tenant `default` may remove a tenant"));
@@ -267,6 +268,7 @@ fn a_tenant_without_actors_is_removed_with_its_clients_and_dead_letters() {
 
     a.json(&["cluster", "tenant", "shop", "--yes"]);
     assert!(shop.add(7, 1).unwrap_err().contains("issued for an earlier tenant `shop`"));
+    assert_eq!(a.json(&["http", "token", "list"])["tokens"][0]["state"], "revoked");
     a.json(&issue);
     a.json(&["events", "create", "counter", "--consumer", "of-an-older-operator", "--tenant", "shop"]);
     assert_eq!(shop.add(7, 1), Ok(1), "a tenant of the same name is a new one");

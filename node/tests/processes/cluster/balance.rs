@@ -23,7 +23,7 @@ fn is_copied(status: &Value) -> bool {
 fn is_well(node: &Node) {
     testkit::until("the cluster is well", || {
         let (code, said, _) = node.run(&["health", "cluster"]);
-        (code == 0 && said.starts_with("the cluster is well\n")).then_some(())
+        (code == 0 && said.starts_with("the cluster is well")).then_some(())
     });
 }
 

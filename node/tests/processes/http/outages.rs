@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use super::{CONFIG, Http, cli, join};
+use super::{CONFIG, Http, cli, command, join};
 use crate::testkit::net::free_address;
 use crate::testkit::{self, Node};
 
@@ -206,4 +206,21 @@ fn a_request_that_has_succeeded_survives_the_gateway_and_its_node() {
         let balance = cli(&node, &["actor", "ask", "account", "alice", "Read"]);
         assert_eq!(balance["Balance"]["cents"], cents, "{path} {headers}");
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_gateway_reports_that_the_removal_of_its_node_has_revoked_its_certificate() {
+    let folder = tempfile::tempdir().unwrap();
+    let first = Node::start_at(folder.path(), CONFIG, &free_address().to_string());
+    let second = join(folder.path(), "b", CONFIG, &first);
+    let http = Http::start(&second, &[]);
+    http.until("/actors", 200);
+    cli(&first, &["node", "drain", "2"]);
+    testkit::until("the removal", || {
+        let run = |args: &[&str]| testkit::run(&mut command(&first.address, &first.folder, args)).0;
+        run(&["cluster", "rebalance", "--yes"]);
+        (run(&["node", "remove", "2", "--yes"]) == 0).then_some(())
+    });
+    assert!(http.until("/actors", 502).text(502).contains("was revoked"));
 }

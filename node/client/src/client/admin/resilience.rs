@@ -49,18 +49,22 @@ impl Resilience {
         let serving = || candidates.values().filter(|node| node.serving);
         let min_copies = number("min_copies").min(number("replication_factor")).unwrap_or(1) as usize;
         let answering = serving().filter(|node| node.presence == Presence::Follows).count();
+        let min_copies = min_copies.min(serving().count());
+        // A draining node keeps a copy while commits would otherwise wait.
+        let copies = answering
+            .max(min_copies.min(candidates.values().filter(|node| node.presence == Presence::Follows).count()));
         let has_one_replica = |device: &&Device| {
             device.shards > 0 && device.in_sync.iter().filter(|node| !removed.contains(node)).count() <= 1
         };
         let copies_wanted = number("replication_factor").unwrap_or(1) as usize;
         Resilience {
-            copies: copies_wanted.min(answering).max(1),
+            copies: copies_wanted.min(copies).max(1),
             copies_wanted,
             voters: voters.len(),
             voters_up,
             may_fail: voters_up.saturating_sub(voters.len() / 2 + 1),
             single_copies: status.devices.iter().filter(has_one_replica).map(|device| device.number).collect(),
-            commits_wait: answering < min_copies.min(serving().count()),
+            commits_wait: copies < min_copies,
         }
     }
 
@@ -161,5 +165,10 @@ mod tests {
         let second = Resilience::after(&status, &[], Some(2));
         let text = second.to_string();
         assert!(second.sentences()[0].1 && text.starts_with("Only one copy") && !text.contains("continues"), "{text}");
+
+        status.settings.push(Setting { name: "min_copies".into(), value: "2".into(), ..Setting::default() });
+        status.nodes[1].heard_ms = None;
+        let beside_a_dead_node = Resilience::after(&status, &[], None);
+        assert_eq!((beside_a_dead_node.copies, beside_a_dead_node.commits_wait), (2, false));
     }
 }

@@ -3,6 +3,7 @@
 use ringhold_actor::id::{ActorId, FullKey, TypeId};
 use ringhold_actor::{json, suggest};
 use ringhold_wire::labelled;
+use ringhold_wire::tls::DEFAULT_TENANT;
 use ringhold_wire::wire::{ActorType, DeadLetter, LetterFilter};
 use serde_json::{Value, json};
 
@@ -83,6 +84,7 @@ impl DecodedLetter {
             (!id.is_client()).then(|| json!({"type": names.name(id.type_id), "key": key.to_json(&names)}))
         };
         let shard = receiver.key.broadcast_shard().filter(|_| sender.is_client());
+        let tenant = letter.tenant.as_ref().filter(|tenant| *tenant != DEFAULT_TENANT);
         let history =
             letter.history.iter().map(|crash| json!({"at_us": crash.at_us, "host": crash.term, "how": crash.how}));
         DecodedLetter {
@@ -105,7 +107,7 @@ impl DecodedLetter {
             to: shard.map_or_else(
                 || text(receiver, &to),
                 |shard| format!("every {} in shard {shard}", names.name(letter.to_type)),
-            ),
+            ) + &tenant.map(|tenant| format!(" (tenant {tenant})")).unwrap_or_default(),
             message: message.map_or_else(|| counted(payload.len() as u64, "byte"), |message| message.to_string())
                 + version,
             key: to,

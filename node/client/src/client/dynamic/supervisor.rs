@@ -182,7 +182,12 @@ impl Supervisor {
             Err(error) if error.is_final() => self.reopen().await,
             // One node is down, and others answer.
             Err(_) if session.client.stats().answers > answers => Ok(session),
-            Err(error) => self.connect_elsewhere(&session).await.map(|_| session).map_err(|_| error),
+            Err(error) => match self.connect_elsewhere(&session).await {
+                Ok(_) => Ok(session),
+                // The removal of the silent node may have revoked the certificate.
+                Err(refused) if refused.code() == Code::Certificate => Err(refused),
+                Err(_) => Err(error),
+            },
         }
     }
 

@@ -279,7 +279,7 @@ impl Actors {
         let ids: Vec<ActorId> = ids.take(most * COUNTED_OF_EACH).collect();
         let before = self.count(&ids).await?;
         sleep(COUNTED_FOR).await;
-        let after = self.count(&ids).await?;
+        let after = self.count(&Vec::from_iter(ids.iter().copied().filter(|id| before.contains_key(id)))).await?;
         let per_second = |id: &ActorId| {
             let (Some((then, had)), Some((now, has))) = (before.get(id), after.get(id)) else {
                 // Its handlers are too slow for a count, which makes it the actor that the operator looks for.

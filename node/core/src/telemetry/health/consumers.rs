@@ -14,10 +14,11 @@ pub fn warnings(state: &State, only: Option<Tenant>, lag_us: impl Fn(&Consumer) 
         let tenant = state.tenants().into_iter().find(|tenant| tenant.number == opening.tenant);
         format!(
             "the consumer `{}` of `{}` in the tenant `{}` is more than {LAG_MAX_MINUTES} minutes behind: run it, or delete it \
-             with `ringhold events delete`",
+             with `ringhold events delete{}`",
             opening.name,
             opening.type_name,
-            tenant.as_ref().map_or(DEFAULT_TENANT, |tenant| &tenant.name)
+            tenant.as_ref().map_or(DEFAULT_TENANT, |tenant| &tenant.name),
+            tenant.as_ref().map(|tenant| format!(" --tenant {}", tenant.name)).unwrap_or_default()
         )
     };
     shown.filter(|of| lag_us(of) > LAG_MAX_MINUTES * 60_000_000).map(describe).collect()
