@@ -429,27 +429,76 @@ pub unsafe fn change(at: u64, bytes: u64, f: impl Fn(u64) -> u64) -> u64 {
     }
 }
 
-/// Single accesses of 16 bytes, as GPUs make them.
+/// Single accesses of 16 bytes, as GPUs make them. Processors with AVX perform an aligned `movdqa` as one access. It is written in
+/// assembly, because the compiler may split even a volatile access in two.
+#[cfg(target_arch = "x86_64")]
 mod flit {
+    use std::arch::asm;
+    use std::arch::x86_64::__m128i;
     use std::mem::transmute;
-    use std::ptr::with_exposed_provenance_mut as pointer;
-
-    #[cfg(target_arch = "x86_64")]
-    use std::arch::x86_64::__m128i as Flit;
-    #[cfg(not(target_arch = "x86_64"))]
-    use u128 as Flit;
 
     /// # Safety
     /// The address must be aligned and valid for 16 bytes.
     pub unsafe fn load(at: u64) -> u128 {
-        // SAFETY: the caller guarantees it. Processors with AVX perform the load as one access.
-        unsafe { transmute::<Flit, u128>(pointer::<Flit>(at as usize).read_volatile()) }
+        let flit;
+        // SAFETY: the caller guarantees it.
+        unsafe {
+            asm!("movdqa {}, [{}]", out(xmm_reg) flit, in(reg) at, options(nostack, preserves_flags));
+            transmute::<__m128i, u128>(flit)
+        }
     }
 
     /// # Safety
     /// As for [`load`].
     pub unsafe fn store(at: u64, value: u128) {
         // SAFETY: the caller guarantees it.
-        unsafe { pointer::<Flit>(at as usize).write_volatile(transmute::<u128, Flit>(value)) }
+        unsafe {
+            let flit = transmute::<u128, __m128i>(value);
+            asm!("movdqa [{}], {}", in(reg) at, in(xmm_reg) flit, options(nostack, preserves_flags));
+        }
+    }
+}
+
+/// Accesses of 16 bytes in two halves. The half with a flit's lap is stored last and loaded first, so a flit still proves its own
+/// arrival.
+#[cfg(not(target_arch = "x86_64"))]
+mod flit {
+    /// # Safety
+    /// The address must be aligned and valid for 16 bytes.
+    pub unsafe fn load(at: u64) -> u128 {
+        // SAFETY: the caller guarantees it.
+        unsafe { super::read(at + 8, 8) << 64 | super::read(at, 8) }
+    }
+
+    /// # Safety
+    /// As for [`load`].
+    pub unsafe fn store(at: u64, value: u128) {
+        // SAFETY: the caller guarantees it.
+        unsafe {
+            super::write(at, 8, value);
+            super::write(at + 8, 8, value >> 64);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_load_that_sees_the_lap_of_a_flit_sees_its_bytes() {
+        const LAPS: u128 = 5_000_000;
+        let (_memory, at) = aligned(16);
+        std::thread::scope(|scope| {
+            scope.spawn(|| (1..=LAPS).for_each(|lap| unsafe { write(at, 16, lap << 96 | lap) }));
+            loop {
+                let flit = unsafe { read(at, 16) };
+                let (lap, bytes) = (flit >> 96, u128::from(flit as u64));
+                assert!(bytes >= lap, "lap {lap} has the bytes of lap {bytes}");
+                if lap == LAPS {
+                    break;
+                }
+            }
+        });
     }
 }
