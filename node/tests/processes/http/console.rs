@@ -241,7 +241,7 @@ fn roles(http: &Http, node: &Node, files: &Path) {
     assert!(cluster["you"]["tenant"] == "-team" && cluster["devices"] == json!([]), "{cluster}");
     assert_eq!(member.shows("slow", |_| true)["hours"], json!([]));
     assert_eq!(member.shows("operate", |_| true)["settings"], json!([]));
-    member.get("/console/letters").fails(403, "denied", "`default`");
+    assert_eq!(member.shows("letters", |_| true)["matching"], 0);
     let serial = json!({"serial": seen["certificate"]["serial"]});
     member.post("/console/operate/revoke", &serial).fails(403, "denied", "`default`");
 
