@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringhold::client::{AskError, Client, Error, OUTBOX_BYTES_MAX, Options};
 use ringhold_actor::actor::Actor;
@@ -407,15 +407,6 @@ async fn one_ask_among_millions_of_tells_is_not_delayed() {
     let node = node();
     node.ingress.record.store(false, SeqCst);
     let client = node.client().await;
-    // A single ask must not wait for a timer, so it takes far less time than any timer interval.
-    let mut alone: Vec<Duration> = Vec::new();
-    for i in 0..200 {
-        let started = Instant::now();
-        client.ask(1, Number(i)).await.unwrap();
-        alone.push(started.elapsed());
-    }
-    alone.sort();
-    assert!(alone[100] < Duration::from_millis(5), "median of a lone ask: {:?}", alone[100]);
     let teller = tokio::spawn({
         let client = client.clone();
         async move {

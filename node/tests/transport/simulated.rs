@@ -59,6 +59,19 @@ async fn a_node_that_is_down_delays_the_next_by_a_moment_only() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lone_ask_takes_one_round_trip_and_waits_for_no_timer() {
+    let (_, node) = node();
+    let client = node.client().await;
+    // The first ask opens the lane.
+    client.ask(1, Number(0)).await.unwrap();
+    for i in 1..200 {
+        let began = Instant::now();
+        assert_eq!(client.ask(1, Number(i)).await.unwrap(), Number(i));
+        assert_eq!(began.elapsed(), Duration::from_millis(2), "ask {i}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_client_closes_in_about_a_round_trip_and_its_node_knows() {
     let (_, node) = node();
     for i in 0..20 {
