@@ -101,7 +101,8 @@ class Cluster:
 
     def start(self, name, text, config=""):
         """Starts the first node with a source file, and the gateway."""
-        (self.folder / name).write_text(text)
+        self.source = self.folder / name
+        self.source.write_text(text)
         self.address = self._node("a", config, "--actors", name).address
         self.url = f"http://{self.gateway().address}"
 
@@ -120,6 +121,15 @@ class Cluster:
         """Runs a command on the first node, and returns its output."""
         command = [self.binary, *arguments, f"--address={self.address}", f"--deadline={LIMIT_S}s"]
         return subprocess.run(command, cwd=self.folder, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+    def deploy(self, edits, *flags):
+        """Replaces parts of the running source, and deploys it."""
+        source = self.source.read_text()
+        for old, new in edits.items():
+            assert old in source
+            source = source.replace(old, new)
+        self.source.write_text(source)
+        self.run("deploy", self.source.name, *flags)
 
     def _node(self, name, config, *flags):
         (self.folder / f"{name}.toml").write_text(f'[node]\nname = "{name}"\n{config}')

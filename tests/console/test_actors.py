@@ -159,16 +159,6 @@ class Shop(Cluster):
     def ask(self, actor, message):
         self.run("actor", "ask", *actor.split("/"), json.dumps(message))
 
-    def deploy(self, edits, *flags):
-        """Replaces parts of the running source, and deploys it."""
-        file = self.folder / "shop.rs"
-        source = file.read_text()
-        for old, new in edits.items():
-            assert old in source
-            source = source.replace(old, new)
-        file.write_text(source)
-        self.run("deploy", "shop.rs", *flags)
-
 
 @pytest.fixture(scope="module")
 def shared_node(pytestconfig, tmp_path_factory):
@@ -377,6 +367,23 @@ def test_an_open_table_follows_a_deploy(console, page, node):
     button(page, "Apply").click()
     expect(region(page, "Table").get_by_role("link")).to_have_text(["hall"])
     expect(page.get_by_role("alert")).to_have_count(0)
+
+
+def test_a_refused_table_is_read_again(console, page, node):
+    page.route("**/tables/meter?*", lambda route: route.continue_(url=f"{route.request.url}&where=next>0"))
+    console.open("actors/meter")
+    expect(page.get_by_role("alert")).to_contain_text(re.compile("unknown field.*next"))
+    page.unroute("**/tables/meter?*")
+    expect(page.get_by_role("alert")).to_have_count(0)
+
+
+def test_tables_accept_the_fields_that_the_list_of_types_has_shown(page, own_cluster):
+    own_cluster.start("shop.rs", SOURCE, CONFIG)
+    for field in ["amps", "ohms", "hertz"]:
+        own_cluster.deploy({"pub log:": f"pub {field}: u64, pub log:"})
+        assert field in page.request.get(f"{own_cluster.url}/actors/meter").text()
+        table = page.request.get(f"{own_cluster.url}/tables/meter?columns={field}")
+        assert table.ok, table.text()
 
 
 def test_an_open_form_follows_a_deploy_and_keeps_its_input(console, page, node):

@@ -22,8 +22,8 @@ export function tablePauseMs() {
 }
 
 /**
- * Repeatedly shows the result of `load`. After an error, the last content stays below the message. An invalid request
- * is not repeated.
+ * Repeatedly shows the result of `load`. After an error, the last content stays below the message, unless the request
+ * was invalid. That is repeated too, because a deploy can make it valid.
  * @param {AbortSignal} signal
  * @param {number | (() => number)} pauseMs The time between two readings.
  * @param {(signal: AbortSignal) => Promise<Child[]>} load
@@ -46,15 +46,13 @@ export function live(signal, pauseMs, load) {
       try {
         fill(content, ...(await load(either)));
         fill(problem);
-        dueMs = performance.now() + pause();
       } catch (error) {
         if (either.aborted) return;
-        const isWrong = error instanceof ApiError && error.status === 400;
-        dueMs = isWrong ? Infinity : performance.now() + pause();
         loading.remove();
-        if (isWrong) fill(content);
+        if (error instanceof ApiError && error.status === 400) fill(content);
         fill(problem, refusal(error));
       }
+      dueMs = performance.now() + pause();
     });
   }
 

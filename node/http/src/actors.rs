@@ -26,6 +26,8 @@ pub async fn types(caller: &Caller, request: Request, name: Option<&str>) -> Res
     let limit = Query::parse(request.uri(), &["timeout"])?.timeout(caller.deadline)?;
     let admin = caller.cluster.session()?.client.admin().within(limit);
     let types = admin.actor_types().await?;
+    // The other routes must accept the names that this one shows.
+    let _ = timeout(limit, caller.cluster.catch_up(&types)).await;
     let versions = dynamic::type_versions(&admin, &types, &*caller.type_version).await?;
     let describe = |found: &ActorType| dynamic::type_json(found, versions.get(found));
     Ok(body::json(&match name {

@@ -31,6 +31,8 @@ const REPLACED_LIFETIME: Duration = Duration::from_secs(60);
 pub struct Supervisor {
     options: Options,
     state: Mutex<State>,
+    /// Probes take turns, so that a slow one cannot bring back an earlier session.
+    probing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -82,7 +84,7 @@ impl Supervisor {
     /// # Errors
     /// If retrying would not help, for example because the certificate is refused.
     pub async fn start(options: Options) -> Result<Arc<Supervisor>, Error> {
-        let supervisor = Arc::new(Supervisor { options, state: Mutex::default() });
+        let supervisor = Arc::new(Supervisor { options, state: Mutex::default(), probing: Default::default() });
         match supervisor.reopen().await {
             Err(error) if error.is_final() => return Err(error),
             opened => supervisor.record(opened),
@@ -96,6 +98,14 @@ impl Supervisor {
         match &*self.state.lock() {
             State { outage: Some(error), .. } => Err(error.clone()),
             State { session, .. } => session.clone().ok_or(Error::Closed),
+        }
+    }
+
+    /// Probes at once if the session lacks these types, which a node has just reported.
+    pub async fn catch_up(&self, types: &[ActorType]) {
+        let is_behind = || self.current().is_some_and(|session| !has_types(&session, types));
+        if is_behind() {
+            self.probe_if(is_behind).await;
         }
     }
 
@@ -169,13 +179,19 @@ impl Supervisor {
         self.state.lock().members.clone()
     }
 
+    async fn probe_if(&self, is_needed: impl Fn() -> bool) {
+        let _turn = self.probing.lock().await;
+        if is_needed() {
+            self.record(self.probe().await);
+        }
+    }
+
     /// Returns the session to continue with.
     async fn probe(&self) -> Result<Arc<Session>, Error> {
         let Some(session) = self.current() else { return self.reopen().await };
         let answers = session.client.stats().answers;
         match session.client.admin().within(PROBE_TIMEOUT).actor_types().await {
-            // A deploy may change a default and no layout.
-            Ok(types) if types.iter().map(|of| &of.schema).eq(session.types.iter().map(|of| &of.schema)) => Ok(session),
+            Ok(types) if has_types(&session, &types) => Ok(session),
             Ok(types) => Ok(self.upgrade(types).await.map_or(session, Arc::new)),
             // The node is connected, but too busy for the request.
             Err(Error::Failed(_)) => Ok(session),
@@ -266,8 +282,13 @@ async fn supervise(supervisor: Weak<Supervisor>) {
     loop {
         sleep(PROBE_INTERVAL).await;
         let Some(supervisor) = supervisor.upgrade().filter(|it| !it.state.lock().is_aborted) else { return };
-        tokio::join!(supervisor.refresh_members(), async { supervisor.record(supervisor.probe().await) });
+        tokio::join!(supervisor.refresh_members(), supervisor.probe_if(|| true));
     }
+}
+
+/// Compares whole schemas, because a deploy may change a default and no layout.
+fn has_types(session: &Session, types: &[ActorType]) -> bool {
+    types.iter().map(|of| &of.schema).eq(session.types.iter().map(|of| &of.schema))
 }
 
 fn retains_messages(client: &Client) -> bool {
