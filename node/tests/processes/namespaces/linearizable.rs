@@ -51,7 +51,10 @@ fn accounts_are_linearizable_through_partitions_kills_pauses_and_disk_damage() {
     let mut cluster = Cluster::start(lan);
     cluster.json(0, &["cluster", "settings", "replication_factor=3"]);
     cluster.wait_for_replicas(NODES);
-    let mut bank = Bank::open(&cluster.lan, &cluster.file(0, "data").join("tls"), random);
+    // Replacing a node revokes the certificates in its data directory.
+    let tls = cluster.folder.path().join("bank");
+    cluster.json(0, &["cluster", "certificate", "--role", "use", "--name", "bank", "--out", tls.to_str().unwrap()]);
+    let mut bank = Bank::open(&cluster.lan, &tls, random);
     for fault in faults(random) {
         let since = Instant::now();
         // The victim owns an account, so that every fault hits live data.
