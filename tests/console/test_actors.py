@@ -377,13 +377,17 @@ def test_a_refused_table_is_read_again(console, page, node):
     expect(page.get_by_role("alert")).to_have_count(0)
 
 
-def test_tables_accept_the_fields_that_the_list_of_types_has_shown(page, own_cluster):
+def test_the_gateway_has_the_names_and_defaults_of_a_deploy_at_once(page, own_cluster):
     own_cluster.start("shop.rs", SOURCE, CONFIG)
-    for field in ["amps", "ohms", "hertz"]:
-        own_cluster.deploy({"pub log:": f"pub {field}: u64, pub log:"})
-        assert field in page.request.get(f"{own_cluster.url}/actors/meter").text()
-        table = page.request.get(f"{own_cluster.url}/tables/meter?columns={field}")
-        assert table.ok, table.text()
+    own_cluster.deploy({"state.watts += 7;": "let Message::Tick { by, .. } = _message; state.watts = by;"})
+    for default, field in enumerate(["amps", "ohms", "hertz"], 6):
+        own_cluster.deploy(
+            {"pub log:": f"pub {field}: u64, pub log:", f"default({default - 1})] by": f"default({default})] by"}
+        )
+        asked = page.request.post(f"{own_cluster.url}/actors/meter/hall/ask", data={"Tick": {"note": ""}})
+        assert asked.ok, asked.text()
+        table = page.request.get(f"{own_cluster.url}/tables/meter?format=json&columns=watts,{field}")
+        assert table.json() == [{"watts": default, field: 0}]
 
 
 def test_an_open_form_follows_a_deploy_and_keeps_its_input(console, page, node):

@@ -26,8 +26,6 @@ pub async fn types(caller: &Caller, request: Request, name: Option<&str>) -> Res
     let limit = Query::parse(request.uri(), &["timeout"])?.timeout(caller.deadline)?;
     let admin = caller.cluster.session()?.client.admin().within(limit);
     let types = admin.actor_types().await?;
-    // The other routes must accept the names that this one shows.
-    let _ = timeout(limit, caller.cluster.catch_up(&types)).await;
     let versions = dynamic::type_versions(&admin, &types, &*caller.type_version).await?;
     let describe = |found: &ActorType| dynamic::type_json(found, versions.get(found));
     Ok(body::json(&match name {
@@ -56,7 +54,7 @@ pub async fn state(caller: &Caller, request: Request, type_name: &str, typed: &s
 pub async fn delete(caller: &Caller, request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
     let query = Query::parse(request.uri(), OF_ONE_ACTOR)?;
     let typed = query.key(typed)?;
-    let (limit, session) = (query.timeout(caller.deadline)?, caller.cluster.session()?);
+    let (session, limit) = caller.cluster.present_session(query.timeout(caller.deadline)?).await?;
     let (found, admin) = (session.find(type_name)?, session.client.admin().within(limit));
     let tenant = query.other_tenant(&admin).await?.map(String::from);
     let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
@@ -69,7 +67,7 @@ pub async fn delete(caller: &Caller, request: Request, type_name: &str, typed: &
 pub async fn ask(caller: &Caller, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
     let (text, limit, query) = read(caller, &mut request, OF_ONE_ACTOR).await?;
     let typed = query.key(typed)?;
-    let session = caller.cluster.session()?;
+    let (session, limit) = caller.cluster.present_session(limit).await?;
     let found = session.find(type_name)?;
     let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
     let payload = session.encode(found, &key, &parse_message(&text)?)?;
@@ -84,7 +82,7 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str, typed: 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str, typed: &str) -> Result<Response, Error> {
     let (text, limit, query) = read(caller, &mut request, OF_ONE_ACTOR).await?;
     let typed = query.key(typed)?;
-    let session = caller.cluster.session()?;
+    let (session, limit) = caller.cluster.present_session(limit).await?;
     let found = session.find(type_name)?;
     let (key, names) = (parse_key(found, typed)?, query.names(&session.names)?);
     let payload = session.encode(found, &key, &parse_message(&text)?)?;

@@ -21,7 +21,7 @@ const FORM: &str = r#"write {"key": "alice", "message": …} on each line, or an
 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
     let (text, limit, query) = actors::read(caller, &mut request, actors::OF_BATCH).await?;
-    let session = caller.cluster.session()?;
+    let (session, limit) = caller.cluster.present_session(limit).await?;
     query.names(&session.names)?;
     let found = session.find(type_name)?;
     let batch = Batch::parse(&session, found, &text).await?;
@@ -57,7 +57,7 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
 /// Answers each message, in their order, in the form of the request, and with the key as it was sent.
 pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
     let (text, limit, query) = actors::read(caller, &mut request, actors::OF_BATCH).await?;
-    let session = caller.cluster.session()?;
+    let (session, limit) = caller.cluster.present_session(limit).await?;
     let (found, names) = (session.find(type_name)?.clone(), query.names(&session.names)?);
     let batch = Batch::parse(&session, &found, &text).await?;
     let mut answers = Vec::with_capacity(batch.rows());

@@ -29,7 +29,7 @@ pub async fn follow(caller: &Caller, request: Request, type_name: &str) -> Resul
     let query =
         Query::parse(request.uri(), &["where", "columns", "start", "unmatched", "tenant", "integers", "access_token"])?;
     let start = start(&request, &query)?;
-    let session = caller.cluster.session()?;
+    let (session, _) = caller.cluster.present_session(caller.deadline).await?;
     let schema = &session.find(type_name)?.schema;
     tables::check(&query, schema)?;
     let names = Arc::new(query.names(&session.names)?);

@@ -63,13 +63,13 @@ pub async fn follow(caller: &Caller, request: Request, type_name: &str, name: &s
         let why = "the stream has failed permanently. Fix the cause in its event `failed`, and open a new stream";
         return Err(Error::new(Kind::Conflict, why));
     }
-    let session = caller.cluster.session()?;
+    let (session, limit) = caller.cluster.present_session(query.timeout(caller.deadline)?).await?;
     let names = Arc::new(query.names(&session.names)?);
     let accepts_gaps = query.flag("accept_gaps")?;
     let too_many = format!("the gateway already serves {STREAMS_MAX} consumers: try again, or run more gateways");
     let permit = STREAMS.try_acquire().map_err(|_| Error::coded(Code::Overloaded, too_many))?;
     let opening = session.client.consumer_with_pages(&session.find(type_name)?.schema, name, PAGE_BYTES);
-    let mut consumer = within(query.timeout(caller.deadline)?, opening).await?;
+    let mut consumer = within(limit, opening).await?;
     if accepts_gaps {
         consumer.accept_gaps();
     }

@@ -12,7 +12,7 @@ use super::error::Error;
 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
     let (text, limit, _) = read(caller, &mut request, &["tenant", "timeout"]).await?;
-    let session = caller.cluster.session()?;
+    let (session, limit) = caller.cluster.present_session(limit).await?;
     let found = session.find(type_name)?;
     let payload = session.encode(found, &no_key(found), &parse_message(&text)?)?;
     let told = session.client.tell_every_raw(found.type_id, &payload);
@@ -23,7 +23,8 @@ pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Res
 
 pub async fn step(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
     let (text, limit, query) = read(caller, &mut request, &["tenant", "timeout", "ticks"]).await?;
-    let (ticks, session) = (query.number("ticks")?.unwrap_or(1), caller.cluster.session()?);
+    let ticks = query.number("ticks")?.unwrap_or(1);
+    let (session, limit) = caller.cluster.present_session(limit).await?;
     let found = session.find(type_name)?;
     let payload = session.encode(found, &no_key(found), &parse_message(&text)?)?;
     let began = Instant::now();

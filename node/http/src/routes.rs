@@ -107,7 +107,7 @@ async fn route(
         (&Method::POST, ["actors", of, "step-every"]) => Box::pin(every::step(caller, request, of)).await,
         (_, ["console", below @ ..]) => Box::pin(console::answer(caller, request, below)).await,
         (&Method::GET, [""]) => index(server, &request),
-        (&Method::GET, ["openapi.json"]) => openapi::serve(&server.site, caller, &request),
+        (&Method::GET, ["openapi.json"]) => openapi::serve(&server.site, caller, &request).await,
         (&Method::GET, ["actors"]) => Box::pin(actors::types(caller, request, None)).await,
         (&Method::GET, ["actors", of]) => Box::pin(actors::types(caller, request, Some(of))).await,
         (&Method::GET, ["actors", of, key]) => Box::pin(actors::state(caller, request, of, key)).await,

@@ -1,5 +1,7 @@
 //! `/tables`: the actors of a type at one moment.
 
+use std::time::Duration;
+
 use hyper::Version;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
@@ -30,8 +32,8 @@ const FORMATS: [(Format, &str, &str); 3] = [
 
 pub async fn count(caller: &Caller, request: Request, type_name: &str) -> Result<Response, Error> {
     let query = Query::parse(request.uri(), &["where", "tenant", "timeout"])?;
-    let session = caller.cluster.session()?;
-    let (table, at_us) = open(caller, &session, &session.find(type_name)?.schema, &query).await?;
+    let (session, limit) = caller.cluster.present_session(query.timeout(caller.deadline)?).await?;
+    let (table, at_us) = open(caller, &session, &session.find(type_name)?.schema, &query, limit).await?;
     Ok(body::json(&json!({"type": type_name, "at_us": at_us, "count": table.count().await?})))
 }
 
@@ -54,9 +56,9 @@ pub async fn rows(caller: &Caller, request: Request, type_name: &str) -> Result<
         return Err(Error::invalid("the parameter `integers` applies only to JSON: remove it"));
     }
     let (is_escaped, has_bom) = (query.text("escape").is_none() || query.flag("escape")?, query.flag("bom")?);
-    let session = caller.cluster.session()?;
+    let (session, limit) = caller.cluster.present_session(query.timeout(caller.deadline)?).await?;
     let names = query.names(&session.names)?;
-    let (table, at_us) = open(caller, &session, &session.find(type_name)?.schema, &query).await?;
+    let (table, at_us) = open(caller, &session, &session.find(type_name)?.schema, &query, limit).await?;
     let mut batches = table.batches()?;
     // Until the first rows are there, a failure can still have its status.
     let mut next = batches.next().await?;
@@ -103,9 +105,10 @@ async fn open(
     session: &Session,
     schema: &Schema,
     query: &Query,
+    limit: Duration,
 ) -> Result<(Table<Untyped>, u64), Error> {
     check(query, schema)?;
-    let (rows_max, limit) = (query.number("limit")?, query.timeout(caller.deadline)?);
+    let rows_max = query.number("limit")?;
     let tenant = query.other_tenant(&session.client.admin().within(limit)).await?;
     let snapshot = caller.snapshots.take(&session.client, limit).await?;
     if !snapshot.lacking().is_empty() {

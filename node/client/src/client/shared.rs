@@ -44,6 +44,8 @@ pub(super) struct Shared {
     pub abandoned_tells: AtomicU64,
     /// How often a node has closed a session and asked for a new one, as it does when the certificate's rights change.
     pub dismissals: AtomicU64,
+    /// How often a node has ended a connection because it was stopping.
+    pub stops: AtomicU64,
     pub durability: Durability,
     /// The latest timestamp of any answer. Every message carries it, so that this client's effects are stamped later
     /// than the answers that it has seen.

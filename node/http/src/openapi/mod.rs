@@ -34,9 +34,9 @@ const EVENTS: &str = "Server-sent events, each with one JSON value. `rows`: acto
                       `behind`: a device is temporarily unreadable. `progress`: its id covers all events before it. `copied`: the \
                       table is complete after `start=all` or a reset. `failed`: the stream ends. `x-events` has the schema of each.";
 
-pub fn serve(site: &Site, caller: &Caller, request: &Request) -> Result<Response, Error> {
+pub async fn serve(site: &Site, caller: &Caller, request: &Request) -> Result<Response, Error> {
     Query::parse(request.uri(), &[])?;
-    let session = caller.cluster.session()?;
+    let (session, _) = caller.cluster.present_session(caller.deadline).await?;
     let mut document = Document::new();
     session.types.iter().for_each(|of| document.add(&of.schema));
     let mut document = document.finish(&site.url(request.headers()));

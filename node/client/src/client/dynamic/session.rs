@@ -3,6 +3,7 @@
 //! A [`Session`] announces the layouts of its types when it connects, so a node with another version of a type converts its messages or
 //! refuses the session. Its client survives lost connections like any other.
 
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use ringhold_actor::id::FullKey;
@@ -21,6 +22,8 @@ pub struct Session {
     pub types: Vec<ActorType>,
     pub names: TypeNames,
     payload_bytes_max: u32,
+    /// The number of [stops](Session::stops) before the last probe of the types.
+    pub(super) stops_at_probe: AtomicU64,
 }
 
 impl Session {
@@ -36,7 +39,16 @@ impl Session {
     pub async fn with_types(options: &Options, types: Vec<ActorType>) -> Result<Session, Error> {
         let client = Client::connect(Options { types: layouts(&types), ..options.clone() }).await?;
         let (names, payload_bytes_max) = (type_names(&types), client.welcome().payload_bytes_max);
-        Ok(Session { client, types, names, payload_bytes_max })
+        Ok(Session { client, types, names, payload_bytes_max, stops_at_probe: AtomicU64::new(0) })
+    }
+
+    pub(super) fn stops(&self) -> u64 {
+        self.client.shared().stops.load(SeqCst)
+    }
+
+    /// Returns whether a node has stopped since the last probe. Every node does so for a deploy.
+    pub(super) fn may_be_outdated(&self) -> bool {
+        self.stops() != self.stops_at_probe.load(SeqCst)
     }
 
     pub fn find(&self, name: &str) -> Result<&ActorType, Error> {

@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 use ringhold_wire::numbers::NodeNumber;
 use ringhold_wire::transport::Lost;
 use ringhold_wire::wire::{ActorType, Close, Refused};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::session::{Session, layouts};
 use crate::client::link::{self, Refreshed};
@@ -31,8 +32,9 @@ const REPLACED_LIFETIME: Duration = Duration::from_secs(60);
 pub struct Supervisor {
     options: Options,
     state: Mutex<State>,
-    /// Probes take turns, so that a slow one cannot bring back an earlier session.
-    probing: tokio::sync::Mutex<()>,
+    /// Begins the next probe early.
+    wants_probe: Arc<Notify>,
+    probed: Notify,
 }
 
 #[derive(Default)]
@@ -84,12 +86,17 @@ impl Supervisor {
     /// # Errors
     /// If retrying would not help, for example because the certificate is refused.
     pub async fn start(options: Options) -> Result<Arc<Supervisor>, Error> {
-        let supervisor = Arc::new(Supervisor { options, state: Mutex::default(), probing: Default::default() });
+        let supervisor = Arc::new(Supervisor {
+            options,
+            state: Mutex::default(),
+            wants_probe: Arc::default(),
+            probed: Notify::new(),
+        });
         match supervisor.reopen().await {
             Err(error) if error.is_final() => return Err(error),
             opened => supervisor.record(opened),
         }
-        tokio::spawn(supervise(Arc::downgrade(&supervisor)));
+        tokio::spawn(supervise(Arc::downgrade(&supervisor), supervisor.wants_probe.clone()));
         Ok(supervisor)
     }
 
@@ -101,12 +108,28 @@ impl Supervisor {
         }
     }
 
-    /// Probes at once if the session lacks these types, which a node has just reported.
-    pub async fn catch_up(&self, types: &[ActorType]) {
-        let is_behind = || self.current().is_some_and(|session| !has_types(&session, types));
-        if is_behind() {
-            self.probe_if(is_behind).await;
+    /// Like [`session`](Supervisor::session), but with the types that a deploy has just brought. Waits for a probe if a node has stopped
+    /// since the last one. Also returns what is left of `limit`.
+    pub async fn present_session(&self, limit: Duration) -> Result<(Arc<Session>, Duration), Error> {
+        let mut session = self.session()?;
+        if !session.may_be_outdated() {
+            return Ok((session, limit));
         }
+        let deadline = Instant::now() + limit;
+        loop {
+            let probed = self.probed.notified();
+            // If an outage begins meanwhile, the caller waits for its end like those that came earlier.
+            let Ok(present) = self.session() else { break };
+            session = present;
+            if !session.may_be_outdated() {
+                break;
+            }
+            self.wants_probe.notify_one();
+            timeout_at(deadline, probed)
+                .await
+                .map_err(|_| Error::Timeout { doing: "its actor types", waited: limit })?;
+        }
+        Ok((session, deadline.saturating_duration_since(Instant::now())))
     }
 
     /// Returns whether the client has messages that are not durable yet, which it would resend after a node's failure.
@@ -155,6 +178,7 @@ impl Supervisor {
         let mut state = self.state.lock();
         state.clients().for_each(|client| link::end(client.shared(), error.clone(), &Lost::Here));
         (state.is_aborted, state.outage) = (true, Some(error));
+        self.probed.notify_waiters();
     }
 
     /// Flushes all tells, and waits briefly until those to `fast` types are durable too. Then closes the client.
@@ -179,32 +203,34 @@ impl Supervisor {
         self.state.lock().members.clone()
     }
 
-    async fn probe_if(&self, is_needed: impl Fn() -> bool) {
-        let _turn = self.probing.lock().await;
-        if is_needed() {
-            self.record(self.probe().await);
-        }
-    }
-
     /// Returns the session to continue with.
     async fn probe(&self) -> Result<Arc<Session>, Error> {
         let Some(session) = self.current() else { return self.reopen().await };
         let answers = session.client.stats().answers;
-        match session.client.admin().within(PROBE_TIMEOUT).actor_types().await {
-            Ok(types) if has_types(&session, &types) => Ok(session),
-            Ok(types) => Ok(self.upgrade(types).await.map_or(session, Arc::new)),
-            // The node is connected, but too busy for the request.
-            Err(Error::Failed(_)) => Ok(session),
-            Err(error) if error.is_final() => self.reopen().await,
-            // One node is down, and others answer.
-            Err(_) if session.client.stats().answers > answers => Ok(session),
-            Err(error) => match self.connect_elsewhere(&session).await {
-                Ok(_) => Ok(session),
-                // The removal of the silent node may have revoked the certificate.
-                Err(refused) if refused.code() == Code::Certificate => Err(refused),
-                Err(_) => Err(error),
+        let stops = session.stops();
+        let probed = match session.client.admin().within(PROBE_TIMEOUT).actor_types().await {
+            // A deploy may change a default and no layout.
+            Ok(types) if types.iter().map(|of| &of.schema).eq(session.types.iter().map(|of| &of.schema)) => session,
+            Ok(types) => match self.upgrade(types).await {
+                Some(upgraded) => return Ok(Arc::new(upgraded)),
+                None => session,
             },
-        }
+            // The node is connected, but too busy for the request.
+            Err(Error::Failed(_)) => session,
+            Err(error) if error.is_final() => return self.reopen().await,
+            // The nodes stop one after the other for a deploy.
+            Err(Error::ConnectionLost { .. }) if session.may_be_outdated() => return Ok(session),
+            // One node is down, and others answer.
+            Err(_) if session.client.stats().answers > answers => session,
+            Err(error) => match self.connect_elsewhere(&session).await {
+                Ok(_) => session,
+                // The removal of the silent node may have revoked the certificate.
+                Err(refused) if refused.code() == Code::Certificate => return Err(refused),
+                Err(_) => return Err(error),
+            },
+        };
+        probed.stops_at_probe.store(stops, SeqCst);
+        Ok(probed)
     }
 
     /// Also leaves a silent node if another answers. Requests would otherwise wait for it until its connection times out.
@@ -278,17 +304,15 @@ impl Supervisor {
     }
 }
 
-async fn supervise(supervisor: Weak<Supervisor>) {
+async fn supervise(supervisor: Weak<Supervisor>, wants_probe: Arc<Notify>) {
     loop {
-        sleep(PROBE_INTERVAL).await;
+        let _ = timeout(PROBE_INTERVAL, wants_probe.notified()).await;
         let Some(supervisor) = supervisor.upgrade().filter(|it| !it.state.lock().is_aborted) else { return };
-        tokio::join!(supervisor.refresh_members(), supervisor.probe_if(|| true));
+        tokio::join!(supervisor.refresh_members(), async {
+            supervisor.record(supervisor.probe().await);
+            supervisor.probed.notify_waiters();
+        });
     }
-}
-
-/// Compares whole schemas, because a deploy may change a default and no layout.
-fn has_types(session: &Session, types: &[ActorType]) -> bool {
-    types.iter().map(|of| &of.schema).eq(session.types.iter().map(|of| &of.schema))
 }
 
 fn retains_messages(client: &Client) -> bool {

@@ -214,6 +214,7 @@ pub(super) async fn connect_first(options: Options) -> Result<(Arc<Shared>, Sess
         first_abandoned: AtomicU64::new(u64::MAX),
         abandoned_tells: Default::default(),
         dismissals: Default::default(),
+        stops: Default::default(),
         durability: Default::default(),
         heard: Default::default(),
         closing: AtomicBool::new(false),
@@ -312,6 +313,9 @@ async fn keep(shared: &Arc<Shared>, link: &Arc<Link>, first: Option<Session>) ->
                 tracing::warn!(address = link.address(), "connection lost: {why}");
                 if matches!(why, Lost::Closed { close: Some(Close::Again), .. }) {
                     shared.dismissals.fetch_add(1, Relaxed);
+                }
+                if matches!(why, Lost::Closed { close: Some(Close::Stopping), .. }) {
+                    shared.stops.fetch_add(1, SeqCst);
                 }
                 shared.changed.notify_waiters();
                 if shared.closing.load(SeqCst) {
