@@ -6,7 +6,7 @@ import statistics
 import time
 
 import numpy as np
-from peers import PIPELINE_SIZES, name_of, redis_server
+from peers import PIPELINE_SIZES, name_of, redis_server, wait_for_rewrite
 from turns import Failed, repeat
 
 import ringhold
@@ -183,16 +183,11 @@ def redis_streams(program, rows):
             events += client.xack("sales", "bench", *(entry_id for entry_id, _ in batch))
         check("number and sum of entries in Redis", (events, total), (rows, cents.sum()))
 
-    def wait_for_rewrite():
-        while (info := client.info("persistence"))["aof_rewrite_in_progress"] or info["aof_rewrite_scheduled"]:
-            time.sleep(0.01)
-        check("state of Redis's log", (info["aof_enabled"], info["aof_last_bgrewrite_status"]), (1, "ok"))
-
     def turn(size, seconds):
         batches, seconds = repeat(lambda: send_and_consume(size), seconds)
         check("entries left in Redis", client.xtrim("sales", maxlen=0, approximate=False), batches * rows)
         client.bgrewriteaof()
-        wait_for_rewrite()
+        wait_for_rewrite(client)
         return batches * rows, seconds
 
     with redis_server(program) as (redis, client, _):
@@ -201,7 +196,7 @@ def redis_streams(program, rows):
         client.config_set("auto-aof-rewrite-percentage", 0)
         client.config_set("appendfsync", "always")
         client.config_set("appendonly", "yes")
-        wait_for_rewrite()
+        wait_for_rewrite(client)
         client.xgroup_create("sales", "bench", mkstream=True)
         name = name_of(redis, client)
         yield {f"{name}, pipelines of {size:,}": functools.partial(turn, size) for size in PIPELINE_SIZES}

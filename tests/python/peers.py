@@ -11,6 +11,7 @@ import shutil
 import socket
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 
 import numpy as np
@@ -46,15 +47,21 @@ def numba_deposits(count):
         raise Failed("Numba has not made all deposits")
 
 
-@contextlib.contextmanager
-def redis_server(program):
-    """Starts a server on loopback that stores nothing on disk. Yields the module `redis`, a client, and the port."""
+def import_redis(program):
+    """Returns the module `redis`, or raises `Skipped` if the server or the client is missing."""
     if not shutil.which(program):
         raise Skipped(f"there is no `{program}`: install Redis, or name it with --redis-server")
     if not all(map(importlib.util.find_spec, ("redis", "hiredis"))):
         raise Skipped("redis-py or hiredis is missing: pip install redis hiredis")
     import redis
 
+    return redis
+
+
+@contextlib.contextmanager
+def redis_server(program):
+    """Starts a server on loopback that stores nothing on disk. Yields the module `redis`, a client, and the port."""
+    redis = import_redis(program)
     # For the largest pool, in this process and in the server.
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with socket.create_server(("127.0.0.1", 0)) as free:
@@ -65,6 +72,14 @@ def redis_server(program):
             pass
         with redis.Redis("127.0.0.1", port) as client:
             yield redis, client, port
+
+
+def wait_for_rewrite(client):
+    """Waits until Redis is not rewriting its append-only file."""
+    while (info := client.info("persistence"))["aof_rewrite_in_progress"] or info["aof_rewrite_scheduled"]:
+        time.sleep(0.01)
+    if not info["aof_enabled"] or info["aof_last_bgrewrite_status"] != "ok":
+        raise Failed("Redis cannot rewrite its append-only file")
 
 
 def check_redis(client, keys, expected):

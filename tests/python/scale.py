@@ -9,10 +9,10 @@ import json
 import os
 import platform
 import sys
-from pathlib import Path
 
 import scale_sides
-from turns import Failed, Skipped
+import sizes
+from turns import Failed
 
 import ringhold
 
@@ -38,25 +38,13 @@ LABELS = {
 }
 
 
-def actor_count(text):
-    count = float(text)
-    if count < 1 or not count.is_integer():
-        raise argparse.ArgumentTypeError(f"invalid count {text}: use a positive integer, such as 50000 or 1e6")
-    return int(count)
-
-
 def parse_options():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("built", type=Path, help="the directory with the program `ringhold`: target/release")
-    parser.add_argument("--actors", nargs="+", type=actor_count, metavar="N", help="the sizes; by default 1e6 and 1e7")
+    parser.add_argument(
+        "--actors", nargs="+", type=sizes.actor_count, metavar="N", help="the sizes; by default 1e6 and 1e7"
+    )
     parser.add_argument("--grade", choices=("fast", "committed"), default="fast", help="the accounts' durability")
-    parser.add_argument("--quick", action="store_true", help="only show that it works: the results are no measurement")
-    parser.add_argument("--json", action="store_true", help="print one JSON object as the last line")
-    parser.add_argument("--redis-server", default="redis-server", metavar="PROGRAM")
-    options = parser.parse_args()
-    options.binary = options.built.resolve() / "ringhold"
-    if not options.binary.is_file():
-        parser.error(f"cannot find {options.binary}: build it as described in tests/README.md")
+    options = sizes.parse_with_common_options(parser)
     options.actors = options.actors or ([10_000, 30_000] if options.quick else [1_000_000, 10_000_000])
     options.tells = 50_000 if options.quick else 20_000_000
     options.steps = 4 * options.tells
@@ -67,15 +55,12 @@ def parse_options():
 
 
 def describe_method(options):
-    method = {
-        "all": f"Python {platform.python_version()} on {os.cpu_count()} cores. Wall times of one run for each size"
+    return (
+        f"Python {platform.python_version()} on {os.cpu_count()} cores. Wall times of one run for each size"
         + (", which are no measurement. " if options.quick else ". ")
         + "A phase ends when its deposits are handled and durable. Restarts follow a SIGKILL, find a warm page cache, "
         "and end with the first reply. All balances are checked after the restarts."
-    }
-    for name, measure in SIDES.items():
-        method[name] = " ".join(measure.__doc__.format(**vars(options)).split())
-    return method
+    )
 
 
 def summarize(runs):
@@ -87,39 +72,23 @@ def summarize(runs):
     }
 
 
-def report(sizes, results, skipped):
-    def print_row(label, cells):
-        print(f"{label:<40}" + "".join(f"{cell:>14}" for cell in cells))
-
+def report(counts, results, skipped):
     print()
-    print_row("accounts", [*(f"{count:,}" for count in sizes), "last/first"])
+    sizes.print_row("accounts", [*(f"{count:,}" for count in counts), "last/first"])
     for name, summary in results.items():
         print(name)
         for metric, row in summary.items():
-            values = [f"{value:,.0f}" if value >= 100 else f"{value:#.3g}" for value in row["values"]]
-            print_row(f"  {LABELS[metric]}", [*values, f"{row['ratio']:.2f}"])
-    for name, why in skipped.items():
-        print(f"{name}\n  skipped: {why}")
+            sizes.print_row(f"  {LABELS[metric]}", [*map(sizes.format_value, row["values"]), f"{row['ratio']:.2f}"])
+    sizes.print_skipped(skipped)
 
 
 def main():
     options = parse_options()
     sys.stdout.reconfigure(line_buffering=True)
-    method = describe_method(options)
-    print(method["all"], *(f"{name}: {method[name]}" for name in SIDES), sep="\n\n", end="\n\n")
-    runs = {name: [] for name in SIDES}
-    skipped = {}
-    for count in options.actors:
-        workload = scale_sides.Workload(count, options.tells)
-        for name, measure in SIDES.items():
-            if name in skipped:
-                continue
-            print(f"measuring {name} with {count:,} accounts", file=sys.stderr)
-            try:
-                runs[name].append(measure(workload, options))
-            except Skipped as why:
-                skipped[name] = str(why)
-    results = {name: summarize(runs[name]) for name in SIDES if name not in skipped}
+    method = sizes.print_method(describe_method(options), SIDES, options)
+    workloads = (scale_sides.Workload(count, options.tells) for count in options.actors)
+    runs, skipped = sizes.measure_sides(SIDES, workloads, options, "accounts")
+    results = {name: summarize(runs[name]) for name in runs}
     report(options.actors, results, skipped)
     if options.json:
         settings = {"quick": options.quick, "grade": options.grade, "actors": options.actors}

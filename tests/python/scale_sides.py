@@ -160,12 +160,11 @@ class WatchedNode:
             self.peak_bytes[name] = max(self.peak_bytes[name], 1_024 * process_status(pid, "VmHWM"))
 
     def _find_host(self):
-        for process in Path("/proc").glob("[0-9]*"):
-            # A process may exit during the search.
+        for pid in children(self.node.pid):
+            # The child may have exited since.
             with contextlib.suppress(OSError):
-                is_child = process_status(process.name, "PPid") == self.node.pid
-                if is_child and b"\0device-host\0" in (process / "cmdline").read_bytes():
-                    return int(process.name)
+                if b"\0device-host\0" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                    return pid
         raise self._failure("the device host exited unexpectedly")
 
     def _failure(self, why):
@@ -252,16 +251,22 @@ def measure_redis(workload, options):
 @contextlib.contextmanager
 def durable_redis(directory, options):
     """Starts a server with the data in the directory, yields a client, and kills the server."""
+    with durable_redis_server(directory, options) as (_, path), socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(TIMEOUT_S)
+        connection.connect(path)
+        yield RedisClient(connection)
+
+
+@contextlib.contextmanager
+def durable_redis_server(directory, options):
+    """Starts a server with the data in the directory, yields its pid and its socket's path, and kills it."""
     path = os.path.join(directory, "socket")
     storage = "--dir", directory, "--save", "", "--appendonly", "yes", "--appendfsync", options.appendfsync
     with Child(options.redis_server, "--port", 0, "--unixsocket", path, *storage, process_group=0) as server:
         while "ready to accept connections" not in server.line().lower():
             pass
         try:
-            with socket.socket(socket.AF_UNIX) as connection:
-                connection.settimeout(TIMEOUT_S)
-                connection.connect(path)
-                yield RedisClient(connection)
+            yield server.process.pid, path
         finally:
             # The group includes the child that Redis forks to rewrite its file.
             os.killpg(server.process.pid, signal.SIGKILL)
@@ -324,6 +329,16 @@ def process_status(pid, name):
     """Returns a number from /proc/PID/status. Sizes are in KiB."""
     lines = Path(f"/proc/{pid}/status").read_text(errors="replace").splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith(f"{name}:"))
+
+
+def children(pid):
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        # A process may exit during the search.
+        with contextlib.suppress(OSError):
+            if process_status(process.name, "PPid") == pid:
+                found.append(int(process.name))
+    return found
 
 
 def allocated_bytes(directory):
