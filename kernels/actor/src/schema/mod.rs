@@ -9,6 +9,8 @@ mod key;
 #[doc(hidden)]
 pub mod lineage;
 mod meaning;
+#[doc(hidden)]
+pub mod packed;
 mod scalar;
 mod shape;
 #[doc(hidden)]
