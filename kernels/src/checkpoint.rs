@@ -7,7 +7,7 @@
 //! | offset | bytes | field |
 //! |---|---|---|
 //! | 0 | 1 | `kind` |
-//! | 1 | 1 | `phase`: of `Queued`, 0 goes first and 1 after all of phase 0; 0 elsewhere |
+//! | 1 | 1 | `phase`: of `Queued`, 0 goes first and 1 after all of phase 0; of `Actor`, 1 if the state is [packed](ringhold_actor::schema::packed); 0 elsewhere |
 //! | 2 | 2 | zero |
 //! | 4 | 4 | `len`: bytes of the body, without the padding |
 //! | 8 | `len` | the body |
@@ -37,6 +37,7 @@ use ringhold_actor::hlc::Hlc;
 pub use ringhold_actor::id::reserved::{DEAD_LETTERS, EVENTS, IDEMPOTENCY_KEYS, PRODUCERS};
 use ringhold_actor::id::{ActorId, Key, TypeId, reserved};
 use ringhold_actor::message::{HEADER_BYTES, Header, Kind as MessageKind, Reason};
+pub use ringhold_actor::schema::packed::Stored;
 
 /// The kind of a record. The node defines further kinds: [`NODE_KINDS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +80,7 @@ const _: () = assert!(ACTOR_BYTES.is_multiple_of(8) && TIMER_BYTES.is_multiple_o
 #[allow(missing_docs, reason = "the variants' documentation describes their fields")]
 pub enum Record<'a> {
     /// An actor: how many messages it has handled, faults included, and its state.
-    Actor { id: ActorId, handled: u64, faults: u32, state: &'a [u8] },
+    Actor { id: ActorId, handled: u64, faults: u32, state: Stored<'a> },
     /// An actor that no longer exists.
     Removed { id: ActorId },
     /// A message to be handled.
@@ -205,10 +206,32 @@ pub enum Problem {
 /// If the state is larger than [`BODY_BYTES_MAX`] allows.
 #[inline(always)]
 pub fn push_actor(out: &mut Vec<u8>, id: ActorId, handled: u64, faults: u32, state_bytes: usize) -> &mut [u8] {
+    push_actor_in_phase(out, 0, id, handled, faults, state_bytes)
+}
+
+/// Appends an actor with its state.
+///
+/// # Panics
+/// As [`push_actor`].
+#[inline]
+pub fn push_stored(out: &mut Vec<u8>, id: ActorId, handled: u64, faults: u32, state: Stored<'_>) {
+    let phase = u8::from(matches!(state, Stored::Packed(_)));
+    push_actor_in_phase(out, phase, id, handled, faults, state.bytes().len()).copy_from_slice(state.bytes());
+}
+
+#[inline(always)]
+fn push_actor_in_phase(
+    out: &mut Vec<u8>,
+    phase: u8,
+    id: ActorId,
+    handled: u64,
+    faults: u32,
+    state_bytes: usize,
+) -> &mut [u8] {
     let at = out.len() + ACTOR_BYTES;
     let len = ACTOR_BYTES - HEAD_BYTES + state_bytes;
     out.reserve(HEAD_BYTES + len.next_multiple_of(8));
-    push_head(out, Kind::Actor as u8, 0, len);
+    push_head(out, Kind::Actor as u8, phase, len);
     let words = [id.key.0, u64::from(id.type_id.0) | u64::from(faults) << 32, handled];
     out.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
     out.resize(at + state_bytes.next_multiple_of(8), 0);
@@ -346,7 +369,8 @@ impl Splitter {
         }
         while let Some((record, whole)) = split_first(bytes).map_err(|problem| self.error(problem))? {
             let head = u64_at(bytes, 0);
-            let state_bytes = if let Record::Actor { state, .. } = record { Some(state.len()) } else { None };
+            let state_bytes =
+                if let Record::Actor { state: Stored::Plain(state), .. } = record { Some(state.len()) } else { None };
             each(record, &bytes[..whole])?;
             self.passed += whole as u64;
             bytes = &bytes[whole..];
@@ -361,6 +385,7 @@ impl Splitter {
                 if id.is_client() || padding.iter().any(|byte| *byte != 0) {
                     break;
                 }
+                let state = Stored::Plain(state);
                 each(Record::Actor { id, faults: u32_at(fixed, 20), handled: u64_at(fixed, 24), state }, next)?;
                 self.passed += whole as u64;
                 bytes = rest;
@@ -411,12 +436,13 @@ fn split_first(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Problem> {
 #[inline(always)]
 fn read(kind: u8, phase: u8, body: &[u8]) -> Result<Record<'_>, Problem> {
     let length = Problem::Length(body.len() as u32);
-    if phase > (kind == Kind::Queued as u8) as u8 {
+    if phase > u8::from(kind == Kind::Queued as u8 || kind == Kind::Actor as u8) {
         return Err(Problem::Phase(phase));
     }
     match kind {
         1 => {
             let (fixed, state) = body.split_at_checked(ACTOR_BYTES - HEAD_BYTES).ok_or(length)?;
+            let state = if phase == 0 { Stored::Plain(state) } else { Stored::Packed(state) };
             Ok(Record::Actor { id: actor_id(fixed)?, faults: u32_at(fixed, 12), handled: u64_at(fixed, 16), state })
         }
         2 => match body.len() == REMOVED_BYTES - HEAD_BYTES {
@@ -510,8 +536,9 @@ mod tests {
             0 => {
                 let state: Vec<u8> = (0..random.next_u32() % 300).map(|_| random.next_u32() as u8).collect();
                 let (handled, faults) = (random.next_u64(), random.next_u32());
-                push_actor(out, id, handled, faults, state.len()).copy_from_slice(&state);
-                format!("{:?}", Record::Actor { id, handled, faults, state: &state })
+                let state = if faults.is_multiple_of(2) { Stored::Plain(&state) } else { Stored::Packed(&state) };
+                push_stored(out, id, handled, faults, state);
+                format!("{:?}", Record::Actor { id, handled, faults, state })
             }
             1 => {
                 push_removed(out, id);
@@ -666,7 +693,8 @@ mod tests {
         };
         assert_eq!(broken(0, 0, 0), Problem::Kind(0));
         assert_eq!(broken(0, 0, 20), Problem::Kind(20));
-        assert_eq!(broken(0, 1, 1), Problem::Phase(1));
+        assert_eq!(broken(0, 1, 2), Problem::Phase(2));
+        assert_eq!(broken(1, 1, 1), Problem::Phase(1));
         assert_eq!(broken(2, 1, 2), Problem::Phase(2));
         assert_eq!(broken(0, 2, 1), Problem::Zeros);
         assert_eq!(broken(0, 4, 28), Problem::Zeros, "the last byte of the state would be padding");

@@ -36,8 +36,8 @@ use uuid::Uuid;
 
 use crate::checkpoints::{self, About, Checkpoints, Part, Reader};
 
-/// The format this build reads and writes.
-pub const FORMAT: u32 = 1;
+/// The format that this build writes. Format 1 is the same without packed states.
+pub const FORMAT: u32 = 2;
 
 const MAGIC: &[u8; 8] = b"rhexport";
 const HEAD_BYTES: usize = 40;
@@ -193,7 +193,7 @@ fn read(from: &mut impl Read, each: &mut dyn FnMut(Event<'_>) -> Result<(), Erro
     let mut field = || fields.u32().expect("the head has its length");
     let (format, count) = (field(), field());
     // Check the version first, because the rest of the header may differ in another version.
-    if format != FORMAT {
+    if !(1..=FORMAT).contains(&format) {
         return Err(Error::OtherFormat(format));
     }
     let (bytes, crc) = head.split_at(HEAD_BYTES - 4);

@@ -21,6 +21,7 @@ use crate::outbox::{Outbox, RunFlags};
 use crate::plain::Plain;
 use crate::schema::Schema;
 use crate::schema::lineage::Lineage;
+use crate::schema::packed::{PLAIN_BYTES_MAX, Packing, Stored};
 use crate::tenant::Tenant;
 use crate::timer;
 
@@ -79,6 +80,11 @@ pub struct ActorType {
     /// The encoded state of a new actor, unless that is zeroed memory.
     #[doc(hidden)]
     pub initial: Option<Arc<[u8]>>,
+    #[doc(hidden)]
+    pub packing: Arc<Packing>,
+    /// Whether a state in memory has its fields at the offsets of the schema.
+    #[doc(hidden)]
+    pub has_c_layout: bool,
 }
 
 /// Returns the waiting askers in the fields of an encoded message or state.
@@ -183,6 +189,8 @@ impl ActorType {
             store: store::<A>,
             load: load::<A>,
             initial: (!A::State::IS_ZEROED || schema.state.has_defaults()).then(|| schema.state.initial().into()),
+            packing: Arc::new(Packing::of(&schema.state)),
+            has_c_layout: A::State::IS_ZEROED,
             schema,
         }
     }
@@ -521,6 +529,14 @@ impl Registry {
     /// handler could contain.
     pub fn get_mut(&mut self, type_id: TypeId) -> Option<&mut ActorType> {
         self.index_of(type_id).map(|index| &mut self.types[index])
+    }
+
+    /// Returns whether a state is plain, although its type packs.
+    #[doc(hidden)]
+    #[inline]
+    pub fn would_pack(&self, type_id: TypeId, state: Stored<'_>) -> bool {
+        matches!(state, Stored::Plain(plain) if plain.len() > PLAIN_BYTES_MAX)
+            && self.get(type_id).is_some_and(|of| of.packing.is_used())
     }
 
     /// Returns the type with this registered name.

@@ -283,7 +283,7 @@ impl Link {
     pub fn ring(&mut self) {
         for (ring_pair, pushed) in self.pushed.iter_mut().enumerate() {
             if std::mem::take(pushed) {
-                let worker = if self.segment.shape().framing == Framing::Flits as u32 { 0 } else { ring_pair };
+                let worker = if self.segment.shape().is_ring_kernel() { 0 } else { ring_pair };
                 wake(&self.segment.worker(worker).parked.0, &*self.workers[worker]);
             }
         }
@@ -311,7 +311,7 @@ impl Link {
             let telemetry = &self.segment.worker(worker).telemetry;
             queue.is_throttled |= telemetry.throttled.load(Relaxed) != 0;
             queue.at_once += 1;
-            if shape.framing == Framing::Flits as u32 {
+            if shape.is_ring_kernel() {
                 queue.at_once += u64::from(shape.batch);
                 queue.waiting += telemetry.queued.load(Relaxed);
                 queue.room += u64::from(shape.inbox_slots);

@@ -20,6 +20,7 @@
 //! | then, 4096-aligned | [`Traces`]: the events of traced messages |
 //! | then, 4096-aligned | ingress rings, one per ring pair, then egress rings, one per ring pair |
 //! | then, 4096-aligned | for each ring pair [`StagingWords`], then for each ring pair a staging ring up and one down |
+//! | then | for each worker, the [size of the blocks](Segment::block_bytes) of each actor type |
 //!
 //! A *ring pair* is an ingress ring and an egress ring. On a CPU, each worker has its own ring pair. A GPU's many workers share a
 //! few: a worker's ring pair is its number modulo the number of ring pairs.
@@ -63,7 +64,7 @@ pub use words::{
 
 const MAGIC: u64 = u64::from_le_bytes(*b"ringhold");
 /// Incremented with every change of the layout. Both ends must come from the same build.
-const VERSION: u32 = 12;
+const VERSION: u32 = 13;
 
 const NODE_LINE: usize = 256;
 const DEVICE_LINE: usize = 384;
@@ -206,6 +207,11 @@ impl Shape {
         Ok(())
     }
 
+    /// Returns whether the device is a ring kernel. Its states are never packed.
+    pub fn is_ring_kernel(&self) -> bool {
+        self.framing == Framing::Flits as u32
+    }
+
     /// Returns the number of ring pairs.
     pub fn ring_pairs(&self) -> usize {
         if self.ring_pairs == 0 { self.workers as usize } else { self.ring_pairs as usize }
@@ -277,9 +283,14 @@ impl Shape {
         (self.staging_offset() + self.ring_pairs() * size_of::<StagingWords>()).next_multiple_of(PAGE)
     }
 
+    fn block_bytes_offset(&self, worker: usize) -> usize {
+        let first = self.staging_rings_offset() + 2 * self.ring_pairs() * self.staging_bytes as usize;
+        first + worker * (self.types as usize * size_of::<AtomicU64>()).next_multiple_of(128)
+    }
+
     /// Returns the size of the whole segment.
     pub fn bytes(&self) -> usize {
-        self.staging_rings_offset() + 2 * self.ring_pairs() * self.staging_bytes as usize
+        self.block_bytes_offset(self.workers as usize).next_multiple_of(PAGE)
     }
 }
 
@@ -353,6 +364,7 @@ impl Segment {
             of.actors_max.store(u64::MAX, Ordering::Relaxed);
             of.bytes_max.store(u64::MAX, Ordering::Relaxed);
         }
+        segment.node().spare_bytes.store(u64::MAX, Ordering::Relaxed);
         segment.node().clock_offset_ns.store(MonotonicClock::of_this_process().offset_ns, Ordering::Relaxed);
         Ok(Arc::new(segment))
     }
@@ -430,6 +442,17 @@ impl Segment {
         assert!(worker < self.shape.workers as usize);
         let offset = self.shape.types_offset() + worker * self.shape.types_bytes();
         // SAFETY: mapped (the shape was checked against the length), aligned, and made of atomics alone.
+        unsafe { std::slice::from_raw_parts(self.base.add(offset).as_ptr().cast(), self.shape.types as usize) }
+    }
+
+    /// Returns the memory that a CPU worker's actors of each type take beside their slots, in the registry's order.
+    ///
+    /// # Panics
+    /// If there is no such worker.
+    pub fn block_bytes(&self, worker: usize) -> &[AtomicU64] {
+        assert!(worker < self.shape.workers as usize);
+        let offset = self.shape.block_bytes_offset(worker);
+        // SAFETY: as for `type_counts`.
         unsafe { std::slice::from_raw_parts(self.base.add(offset).as_ptr().cast(), self.shape.types as usize) }
     }
 
@@ -563,7 +586,7 @@ impl Segment {
         // SAFETY: the shape was checked against the mapping's length, so the ring's slots lie inside it.
         let base = unsafe { self.base.add(offset) };
         let slots = Slots { base, capacity: slots as u64, slot_bytes: self.shape.slot_bytes as usize };
-        let flits = self.shape.framing == Framing::Flits as u32;
+        let flits = self.shape.is_ring_kernel();
         SegmentRing { slots, consumed, flits, _segment: self.clone() }
     }
 
@@ -604,7 +627,7 @@ impl Segment {
     pub fn swept_shards(&self) -> Option<u64> {
         let moved = (0..self.shape().workers as usize)
             .map(|worker| self.worker(worker).telemetry.moved.load(Ordering::Relaxed));
-        (self.shape().framing == Framing::Flits as u32).then(|| moved.sum())
+        self.shape().is_ring_kernel().then(|| moved.sum())
     }
 
     /// Resets the counters of all workers and the clock line, for a new host.
@@ -634,6 +657,9 @@ impl Segment {
                 clear(&self.worker(worker).telemetry);
                 clear(&self.worker(worker).timings);
                 self.type_counts(worker).iter().for_each(|counts| clear(counts));
+            }
+            for bytes in self.block_bytes(worker) {
+                bytes.store(0, Ordering::Relaxed);
             }
             self.worker(worker).parked.0.store(0, Ordering::Relaxed);
         }

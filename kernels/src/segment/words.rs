@@ -48,6 +48,9 @@ pub struct NodeLine {
     pub timer_holds: AtomicU32,
     /// Twice the number of such versions so far.
     pub(super) timer_holds_made: AtomicU32,
+    /// How much more memory the CPU workers may allocate for packed states. They subtract from it, and the node sets it again
+    /// whenever it has measured its memory.
+    pub spare_bytes: AtomicU64,
 }
 
 /// The words the device host writes.

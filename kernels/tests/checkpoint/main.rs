@@ -10,7 +10,7 @@ use ringhold_actor::id::{ActorId, Key};
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::trial::{self, Delivery};
-use ringhold_kernels::checkpoint::{self, Record};
+use ringhold_kernels::checkpoint::{self, Record, Stored};
 use ringhold_kernels::link::Refused;
 use ringhold_kernels::suspects::{self, Suspect};
 
@@ -20,6 +20,7 @@ mod actors;
 mod engine;
 mod former;
 mod memory;
+mod packed;
 mod relaunch;
 mod switch;
 mod timers;
@@ -132,7 +133,8 @@ fn an_actor_that_was_stopped_does_not_go_on_with_a_checkpoint() {
                 assert!(key % 2 == 1 && world.orders_again > 0, "{about}: {key} was freed after its last note");
                 continue;
             };
-            let Record::Actor { state, .. } = checkpoint::records(bytes).next().unwrap().unwrap() else {
+            let Record::Actor { state: Stored::Plain(state), .. } = checkpoint::records(bytes).next().unwrap().unwrap()
+            else {
                 panic!("an actor's record")
             };
             let spinner::State { spins, notes } = spinner::State::from_bytes(state).unwrap();
@@ -167,7 +169,8 @@ fn messages_that_are_run_again_on_any_device_draw_the_same_random_numbers() {
             let delivery = Delivery { number, ..Delivery::ask(id, id, Hlc(1)) };
             trial::deliver::<gambler::Actor>(&mut expected, &gambler::Message::Bet { left }.to_bytes(), delivery);
         }
-        let Record::Actor { state, .. } = checkpoint::records(&world.committed.actors[&id]).next().unwrap().unwrap()
+        let Record::Actor { state: Stored::Plain(state), .. } =
+            checkpoint::records(&world.committed.actors[&id]).next().unwrap().unwrap()
         else {
             panic!("an actor's record")
         };

@@ -3,7 +3,7 @@
 use ringhold_actor::id::ActorId;
 use ringhold_actor::message::Kind;
 use ringhold_actor::plain::Plain;
-use ringhold_kernels::checkpoint::{self, Record};
+use ringhold_kernels::checkpoint::{self, Record, Stored};
 
 use super::actors::{barrel, crate_of_wine};
 use super::walks::finish;
@@ -61,7 +61,7 @@ fn one_type_takes_the_place_of_another(engine: fn(&mut super::Random) -> Engine,
     let actors: Vec<_> = world.committed.actors.iter().collect();
     assert_eq!(actors.len(), 2 * kept, "{about}");
     for (id, bytes) in actors {
-        let Some(Ok(Record::Actor { state, .. })) = checkpoint::records(bytes).next() else {
+        let Some(Ok(Record::Actor { state: Stored::Plain(state), .. })) = checkpoint::records(bytes).next() else {
             panic!("an actor's record")
         };
         let wine = match id.type_id == barrel::id(0).type_id {
@@ -117,7 +117,9 @@ fn a_lone_message_finds_an_actor_that_was_moved() {
     fill_one_by_one(&mut world, 3);
     settle(&mut world, "moved barrels");
     for id in (0..ACTORS).filter(KEPT).map(barrel::id) {
-        let Some(Ok(Record::Actor { state, .. })) = checkpoint::records(&world.committed.actors[&id]).next() else {
+        let Some(Ok(Record::Actor { state: Stored::Plain(state), .. })) =
+            checkpoint::records(&world.committed.actors[&id]).next()
+        else {
             panic!("an actor's record")
         };
         let wine = barrel::State::from_bytes(state).unwrap().wine;

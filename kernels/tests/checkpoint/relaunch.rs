@@ -55,7 +55,9 @@ fn a_cut_that_waits_for_the_node_is_the_same_as_that_of_an_endless_kernel() {
         }
         let mut records: Vec<_> = checkpoint::records(&cutting.part)
             .filter_map(|record| match record.unwrap() {
-                Record::Actor { id, state, .. } => Some((id.type_id.0, id.key.0, state.to_vec())),
+                Record::Actor { id, state: checkpoint::Stored::Plain(state), .. } => {
+                    Some((id.type_id.0, id.key.0, state.to_vec()))
+                }
                 Record::Timer { header, .. } => Some((0, header.from().key.0, Vec::new())),
                 _ => None,
             })

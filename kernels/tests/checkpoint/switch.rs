@@ -9,7 +9,7 @@ use ringhold_actor::id::{ActorId, Key};
 use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::outbox::{AWAY, Owner, Owners, PARKED, SHARDS, shard_of};
 use ringhold_actor::plain::Plain;
-use ringhold_kernels::checkpoint::{self, Cut, Kind as RecordKind, Record};
+use ringhold_kernels::checkpoint::{self, Cut, Kind as RecordKind, Record, Stored};
 
 use super::actors::{Model, WALKERS, listener, walker};
 use super::walks::compare_actors;
@@ -433,7 +433,7 @@ fn what_is_on_its_way_between_two_workers_is_run_before_what_comes_from_outside_
         (0..2).for_each(|worker| step(&mut device, worker));
     }
     for (record, _) in parts.iter().flat_map(|part| split(part)) {
-        if let Record::Actor { id, state, .. } = record
+        if let Record::Actor { id, state: Stored::Plain(state), .. } = record
             && id == listener::id(stays)
         {
             listened = listener::State::from_bytes(state);

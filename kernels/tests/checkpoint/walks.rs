@@ -7,7 +7,7 @@ use std::ops::AddAssign;
 use ringhold_actor::id::ActorId;
 use ringhold_actor::message::Kind;
 use ringhold_actor::plain::Plain;
-use ringhold_kernels::checkpoint::{self, Record};
+use ringhold_kernels::checkpoint::{self, Record, Stored};
 use ringhold_kernels::link::Reading;
 
 use super::actors::{CELLS, LIFE, Model, TILES, WALKERS, WIDE, listener, mayfly, tile, walker, wide};
@@ -168,7 +168,7 @@ pub fn compare_actors(actors: &HashMap<ActorId, Vec<u8>>, model: &Model, more: u
     let (mut visits, mut heard) = (model.visits, 0);
     for (id, bytes) in actors {
         let record = checkpoint::records(bytes).next().unwrap().unwrap();
-        let Record::Actor { state, .. } = record else { panic!("an actor's record") };
+        let Record::Actor { state: Stored::Plain(state), .. } = record else { panic!("an actor's record") };
         match (id.type_id, id.key.0) {
             (of, key) if of == walker::id(0).type_id => {
                 let walker::State { steps: one, sum } = walker::State::from_bytes(state).unwrap();

@@ -14,7 +14,7 @@ def default_capacities(cls: type, actor: ActorClass, state_bytes: int, slot_byte
     attributes = [f"  `{name}`: {_sizes(of)}" for name, of in actor.state if _sizes(of)]
     if not attributes and not any(_sizes(of) for types in carried.values() for of in types):
         return None
-    size = f", and each actor takes {state_bytes:,} bytes" if attributes else " in its messages"
+    size = f", and each actor takes up to {state_bytes:,} bytes" if attributes else " in its messages"
     lines = [f"`{cls.__name__}` has default capacities{size}:", *attributes]
     if slot_bytes:
         largest = max(signatures, key=lambda name: _carried_bytes(signatures[name]))

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringhold_actor::id::TypeId;
+use ringhold_actor::id::{Key, TypeId};
 use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::schema::Schema;
 use ringhold_actor::tenant::Tenant;
-use ringhold_kernels::checkpoint::{self, Record};
+use ringhold_kernels::checkpoint::{self, Record, Stored};
 use ringhold_storage::backup;
 use ringhold_storage::blocks::Sled;
 use ringhold_storage::checkpoints::{self, Checkpoints, Options, replica_name};
-use ringhold_table::Row;
 use ringhold_wire::tls::DEFAULT_TENANT;
 
 use super::restore::{bytes_of, open};
@@ -31,7 +30,12 @@ pub(crate) struct BackedUp<'a> {
 }
 
 pub(crate) enum Item<'a> {
-    Actor(Row<'a>),
+    Actor {
+        key: Key,
+        handled: u64,
+        faults: u32,
+        state: Stored<'a>,
+    },
     /// A message that was already queued is due at time zero.
     Timer {
         due_us: u64,
@@ -134,7 +138,7 @@ impl Verified {
             };
             let found = match *record {
                 Record::Actor { id, handled, faults, state } => {
-                    Some((id, Item::Actor(Row { key: id.key, handled, faults, state })))
+                    Some((id, Item::Actor { key: id.key, handled, faults, state }))
                 }
                 Record::Timer { due_us, header, payload } => own(due_us, header, payload),
                 Record::Queued { header, payload, .. } | Record::Out { header, payload } => own(0, header, payload),

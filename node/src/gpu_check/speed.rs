@@ -203,7 +203,7 @@ pub fn checkpoint(kernel: &Kernel) -> Measured {
     let (expected, mut keys) = (hop::State { seen: 1 }.to_bytes(), Vec::new());
     for record in parts.iter().flat_map(|part| checkpoint::records(part)) {
         if let Record::Actor { id, state, .. } = record.map_err(failed)? {
-            expect(state == expected, || format!("the checkpoint has a wrong state for {id:?}: {state:02x?}"))?;
+            expect(state.bytes() == expected, || format!("the checkpoint has a wrong state for {id:?}: {state:02x?}"))?;
             keys.push(id.key.0);
         }
     }

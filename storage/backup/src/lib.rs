@@ -18,8 +18,8 @@
 
 use std::io::{self, Read, Write};
 
-/// The format this build reads and writes.
-pub const FORMAT: u32 = 1;
+/// The format that this build writes. Format 1 is the same without packed states.
+pub const FORMAT: u32 = 2;
 /// The owner of the file that holds the cluster's agreed state.
 pub const AGREED: u32 = u32::MAX;
 /// Begins the name of the subdirectory in which an unfinished backup, export or restore has its files.
@@ -111,7 +111,7 @@ pub fn read<E: From<Error>>(
         return Err(Error::Foreign.into());
     }
     // The format is checked first, because nothing else is known about another format.
-    if field(8) != FORMAT {
+    if !(1..=FORMAT).contains(&field(8)) {
         return Err(Error::OtherFormat(field(8)).into());
     }
     if crc32fast::hash(&head[..16]) != field(16) {

@@ -8,6 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex};
 
 use ringhold_actor::id::{Key, TypeId};
+use ringhold_actor::schema::packed::Packing;
 
 use super::merge::{ALL_KEYS, KEYS_MAX, Keys, halve};
 use super::{Chain, Checkpoints, Error, Manifest, Mark, Scan, Seen, Store};
@@ -113,7 +114,7 @@ impl Checkpoints {
 impl History {
     /// Returns the changes to actors of this type in each checkpoint after `since` and up to `until`, oldest first.
     /// Returns `None` if either mark is not in the history.
-    pub fn changes(&self, type_id: TypeId, since: Mark, until: Mark) -> Option<Vec<Changes>> {
+    pub fn changes(&self, type_id: TypeId, layout: &Layout, since: Mark, until: Mark) -> Option<Vec<Changes>> {
         let entries = hold(&self.entries);
         let find = |mark| entries.list.iter().rposition(|entry| entry.mark == mark);
         let (since, until) = (find(since)?, find(until)?);
@@ -122,7 +123,7 @@ impl History {
             Some(increment) => Changes(Kind::Increment(chain([increment.clone()].into()).scan(type_id))),
             None => {
                 let (before, after) = (chain(entries.chain(at - 1)), chain(entries.chain(at)));
-                Changes(Kind::Difference(Box::new(Difference::new(before, after, type_id))))
+                Changes(Kind::Difference(Box::new(Difference::new(before, after, type_id, layout.clone()))))
             }
         };
         (since <= until).then(|| (since + 1..=until).map(of).collect())
@@ -140,6 +141,13 @@ impl History {
             Past { store: self.store.clone(), entries, since: since - first }
         })
     }
+}
+
+/// The present layout of a type. A state of this layout has not changed merely because it was packed.
+#[derive(Clone)]
+pub struct Layout {
+    pub hash: u64,
+    pub packing: Arc<Packing>,
 }
 
 /// A part of a history. Its data is retained until this value is dropped.
@@ -188,10 +196,27 @@ struct Difference {
     type_id: TypeId,
     keys: Keys,
     later: Vec<Keys>,
-    hasher: RandomState,
+    hasher: Hasher,
     /// The hashes of the actors in `before` that have not been seen in `after` yet.
     known: HashMap<Key, u64>,
     stage: Stage,
+}
+
+struct Hasher {
+    state: RandomState,
+    layout: Layout,
+    packed: Vec<u8>,
+}
+
+impl Hasher {
+    fn hash(&mut self, seen: Seen<'_>) -> u64 {
+        match seen {
+            Seen::Actor { key, handled, faults, state, layout_hash } if layout_hash == self.layout.hash => {
+                self.state.hash_one((key, handled, faults, self.layout.packing.stored(state, &mut self.packed)))
+            }
+            _ => self.state.hash_one(seen),
+        }
+    }
 }
 
 enum Stage {
@@ -201,8 +226,9 @@ enum Stage {
 }
 
 impl Difference {
-    fn new(before: Chain, after: Chain, type_id: TypeId) -> Difference {
-        let (stage, hasher) = (Stage::Before(before.scan(type_id)), RandomState::new());
+    fn new(before: Chain, after: Chain, type_id: TypeId, layout: Layout) -> Difference {
+        let stage = Stage::Before(before.scan(type_id));
+        let hasher = Hasher { state: RandomState::new(), layout, packed: Vec::new() };
         Difference { before, after, type_id, keys: ALL_KEYS, later: Vec::new(), hasher, known: HashMap::new(), stage }
     }
 
@@ -212,7 +238,7 @@ impl Difference {
             Stage::Before(scan) => {
                 let is_more = scan.step(|seen| {
                     if keys.contains(&seen.key().mix()) {
-                        known.insert(seen.key(), hasher.hash_one(seen));
+                        known.insert(seen.key(), hasher.hash(seen));
                     }
                     while known.len() > KEYS_MAX {
                         later.push(halve(keys));
@@ -226,7 +252,7 @@ impl Difference {
             }
             Stage::After(scan) => {
                 let is_more = scan.step(|seen| {
-                    if known.remove(&seen.key()) != Some(hasher.hash_one(seen)) {
+                    if known.remove(&seen.key()) != Some(hasher.hash(seen)) {
                         each(seen);
                     }
                 })?;

@@ -15,8 +15,8 @@ use crate::blocks::VALUE_BYTES_MAX;
 use crate::commit_log::Location;
 
 /// The format of a store. Format 2 has added the commit log and compressed chunks, format 3 increments that lack the unchanged timers
-/// and deferred asks, and format 4 packed checkpoints.
-pub const FORMAT: u32 = 4;
+/// and deferred asks, format 4 packed checkpoints, and format 5 packed states.
+pub const FORMAT: u32 = 5;
 const MANIFEST_FORMAT: u32 = 1;
 /// The manifest of a packed checkpoint ends with the checkpoint's unpacked size.
 const PACKED_MANIFEST_FORMAT: u32 = 2;

@@ -57,7 +57,7 @@ pub use compact::Compacted;
 use cursor::Cursor;
 pub use draft::{Draft, Written};
 pub use error::{Damage, Error};
-pub use history::{Changes, History, Past};
+pub use history::{Changes, History, Layout, Past};
 pub(crate) use layout::{ABOUT, Reader};
 pub use layout::{About, DEVICE_NAME_BYTES_MAX, FORMAT, Manifest, PARTS_MAX, Part, Type};
 use merge::Wanted;

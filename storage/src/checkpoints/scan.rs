@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ringhold_actor::id::{Key, TypeId};
-use ringhold_kernels::checkpoint::Record;
+use ringhold_kernels::checkpoint::{Record, Stored};
 
 use super::merge::{ALL_KEYS, Keys, Merge, Origin, Wanted};
 use super::{Checkpoints, Error, Manifest, Mark, Store, Type};
@@ -26,7 +26,7 @@ pub enum Seen<'a> {
         key: Key,
         handled: u64,
         faults: u32,
-        state: &'a [u8],
+        state: Stored<'a>,
         layout_hash: u64,
     },
     Removed(Key),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::registry::Registry;
-use ringhold_kernels::checkpoint::{self, Record};
+use ringhold_kernels::checkpoint::{self, Record, Stored};
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{
     Checkpoints, Compacted, Error, Options, PARTS_MAX, Part, Replica, Taken, Type, replica_name,
@@ -209,7 +209,9 @@ fn a_checkpoint_that_is_being_read_stays_until_it_has_been() {
                 commit(&store, &mut device, None);
             }
             match record {
-                Record::Actor { id, state, .. } => drop(content.actors.insert(id.key.0, state.to_vec())),
+                Record::Actor { id, state: Stored::Plain(state), .. } => {
+                    drop(content.actors.insert(id.key.0, state.to_vec()))
+                }
                 _ => match content.others.last_mut() {
                     Some((last, so_far)) if *last == part => so_far.extend(bytes),
                     _ => content.others.push((part, bytes.to_vec())),

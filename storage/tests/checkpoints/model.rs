@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::message::{self, Header};
-use ringhold_kernels::checkpoint::{self, Cut, Kind, Record};
+use ringhold_kernels::checkpoint::{self, Cut, Kind, Record, Stored};
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{About, Checkpoints, Draft, Error, Part, Type};
 
@@ -131,7 +131,7 @@ pub fn read(checkpoints: &Checkpoints, device: &str, epoch: u64) -> Result<Conte
     let mut content = Content::default();
     checkpoints.visit(device, epoch, |part, record, bytes| {
         match record {
-            Record::Actor { id, state, .. } => {
+            Record::Actor { id, state: Stored::Plain(state), .. } => {
                 let twice = content.actors.insert(id.key.0, state.to_vec());
                 assert!(twice.is_none() && content.others.is_empty(), "each actor once, and before everything else");
             }

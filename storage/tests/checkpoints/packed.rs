@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringhold_actor::id::{ActorId, Key, TypeId, shard_of};
-use ringhold_kernels::checkpoint::{self, Cut, IDEMPOTENCY_KEYS, Record};
+use ringhold_kernels::checkpoint::{self, Cut, IDEMPOTENCY_KEYS, Record, Stored};
 use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{Checkpoints, Error, Manifest, Options, Part, Piece, Replica, Seen, replica_name};
 
@@ -49,7 +49,7 @@ fn collect(found: &mut Actors) -> impl FnMut(Part, Record<'_>, &[u8]) -> Result<
     move |_, record, _| {
         assert!(!has_ended, "the cut comes last");
         match record {
-            Record::Actor { id, handled, state, .. } => {
+            Record::Actor { id, handled, state: Stored::Plain(state), .. } => {
                 assert_eq!(state, u128::from(handled * 500).to_le_bytes());
                 assert_eq!(found.insert((id.type_id.0, id.key.0), handled), None, "each actor once");
             }

@@ -13,6 +13,7 @@ use crate::id::{KeyType, unpadded};
 use crate::plain::Plain;
 use crate::registry::ActorType;
 use crate::schema::lineage::{NEEDS_DEFAULTS, first_required, upgraded};
+use crate::schema::packed::{Packing, Stored};
 use crate::schema::{Field, Schema, Type};
 use crate::stack;
 
@@ -242,6 +243,8 @@ pub struct Version {
     pub schema: Schema,
     /// The hash of `schema`.
     pub layout_hash: u64,
+    #[doc(hidden)]
+    pub packing: Packing,
     is_retired: bool,
     is_translated: bool,
     state: Vec<Step>,
@@ -323,6 +326,7 @@ impl Version {
             let layout_hash = schema.layout_hash();
             versions.push(Version {
                 version: former.version,
+                packing: Packing::of(&schema.state),
                 schema,
                 layout_hash,
                 is_retired,
@@ -344,6 +348,7 @@ impl Version {
         Version {
             version,
             layout_hash: schema.layout_hash(),
+            packing: Packing::of(&schema.state),
             schema,
             is_retired: true,
             is_translated: false,
@@ -433,6 +438,13 @@ impl Version {
             return run(&self.state, state);
         }
         Frame::of(of, self.schema.key_type()).convert(now, &self.state, of, state.get(..of.size()).unwrap_or_default())
+    }
+
+    /// Like [`Version::state`], for the state in a record.
+    #[doc(hidden)]
+    pub fn stored_state(&self, state: Stored<'_>) -> Result<Vec<u8>, NotConverted> {
+        let invalid = |_| NotConverted::NoValue(self.schema.state.name());
+        self.state(self.packing.plain(state, &mut Vec::new()).map_err(invalid)?)
     }
 
     /// Converts a message of this version to the present version.

@@ -12,7 +12,7 @@ use crate::{schema, stack};
 ///
 /// # Safety
 /// `SIZE`, `ALIGN` and every offset that `write`, `read` and `describe` use are those of the C layout of the type. In memory the
-/// Rust type is no larger, and where `IS_ZEROED` holds, zeroed memory is the value that zero bytes encode.
+/// Rust type is no larger. Where `IS_ZEROED` holds, it has that layout in memory too, so zeroed memory is the value that zero bytes encode.
 pub unsafe trait Plain: Copy + Send + Sync + 'static {
     /// The size of an encoded value in bytes.
     const SIZE: usize;

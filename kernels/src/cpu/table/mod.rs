@@ -1,9 +1,10 @@
 //! The hash table of a worker's actors. It finds the state for an id with one probe and one load.
 //!
 //! An open-addressed index of 8-byte entries (a pointer and 16 bits of the hash) leads to slots in slabs, with one slab list per
-//! type. A slot is a 32-byte header followed by the state. Growing the index never moves a slot, so a handler may run on the
+//! type. A slot is a 32-byte header followed by the state, or by the handle of its [block](blocks). Growing the index never moves a slot, so a handler may run on the
 //! state in place meanwhile. A large index keeps serving while its successor is filled.
 
+pub mod blocks;
 mod index;
 mod slab;
 
@@ -12,8 +13,9 @@ use std::ptr::NonNull;
 
 use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::queue::prefetch;
-use ringhold_actor::registry::Registry;
+use ringhold_actor::registry::{ActorType, Registry};
 
+use blocks::{Blocks, Handle};
 use index::{Index, Reserved};
 use slab::Slab;
 
@@ -52,7 +54,17 @@ impl Slot {
     }
 }
 
-/// Returns the state of the actor in `slot`.
+/// Returns the size of the slot of an actor on a CPU. If its type packs, the actor also has a block.
+pub fn slot_bytes(of: &ActorType) -> usize {
+    SLOT_BYTES + if of.packing.is_used() { size_of::<Handle>() } else { of.state_bytes.next_multiple_of(8) }
+}
+
+/// Returns the memory that an idle actor takes on a CPU, given the size of its state in a record.
+pub fn actor_bytes(of: &ActorType, stored_bytes: usize) -> usize {
+    slot_bytes(of) + if of.packing.is_used() { blocks::resting_bytes(of, stored_bytes) } else { 0 }
+}
+
+/// Returns the state of the actor in `slot`, or its [`Handle`] if its type packs.
 ///
 /// # Safety
 /// `slot` came from a [`Table`] that still holds it.
@@ -102,6 +114,7 @@ pub struct Table {
     growth: Option<Growth>,
     len: usize,
     slabs: Vec<Slab>,
+    pub(super) blocks: Blocks,
     /// Actors removed since the slabs were tidied. If tidying is unfinished, it is set high enough to trigger more.
     removed: usize,
 }
@@ -132,13 +145,15 @@ const SLOTS_AHEAD: usize = 32;
 impl Table {
     /// Creates an empty table for the registered types.
     pub fn new(registry: &Registry) -> Table {
-        Table::of(
-            registry.types().iter().map(|t| Slab::new(t.state_bytes, t.initial.clone().zip(Some(t.load)))).collect(),
-        )
+        let slab = |of: &ActorType| {
+            let initial = of.initial.clone().filter(|_| !of.packing.is_used());
+            Slab::new(slot_bytes(of) - SLOT_BYTES, initial.zip(Some(of.load)))
+        };
+        Table { blocks: Blocks::new(registry.types()), ..Table::of(registry.types().iter().map(slab).collect()) }
     }
 
     fn of(slabs: Vec<Slab>) -> Table {
-        Table { index: smallest_index(), growth: None, len: 0, slabs, removed: 0 }
+        Table { index: smallest_index(), growth: None, len: 0, slabs, blocks: Blocks::new(&[]), removed: 0 }
     }
 
     /// Returns the number of actors.
@@ -312,7 +327,7 @@ impl Table {
         for number in 0..self.slabs.len() {
             let is_sparse = self.slabs[number].is_sparse();
             if is_sparse {
-                self.compact(number);
+                self.slabs[number].compact(MOVED_MAX, |from, to| self.index.replace(from, to));
             }
             if is_sparse || self.slabs[number].empty > 0 {
                 self.slabs[number].give_back_empty();
@@ -329,22 +344,12 @@ impl Table {
         self.removed >= MOVED_MAX && !self.is_growing()
     }
 
-    /// Moves actors of a type out of the chunks that have the fewest.
-    fn compact(&mut self, number: usize) {
-        for chunk in self.slabs[number].close_sparsest(MOVED_MAX) {
-            let live: Vec<NonNull<Slot>> = self.slabs[number].live_slots(chunk).collect();
-            for from in live {
-                let Some(to) = self.slabs[number].take() else { return };
-                let bytes = self.slabs[number].slot_bytes;
-                // SAFETY: both are slots of this type, `to` is fresh, and nothing else refers to either.
-                unsafe { to.as_ptr().cast::<u8>().copy_from_nonoverlapping(from.as_ptr().cast(), bytes) };
-                self.index.replace(from, to);
-                self.slabs[number].give_back(from);
-            }
-        }
+    /// Does a bounded part of the tidying of the blocks, which may move. Returns whether there is more to do.
+    pub fn tidy_blocks(&mut self) -> bool {
+        self.blocks.tidy(&self.index)
     }
 
-    /// Frees an actor's slot.
+    /// Frees an actor's slot. Its block must have been freed.
     pub fn remove(&mut self, slot: NonNull<Slot>) {
         // SAFETY: the caller got the slot from this table.
         let type_index = unsafe { slot.as_ref().type_index as usize };
@@ -427,15 +432,16 @@ impl Table {
         }
     }
 
-    /// Returns the bytes of memory held: the index, used slots and free slots.
+    /// Returns the bytes of memory held: the index, and used and free slots and blocks.
     pub fn memory_bytes(&self) -> usize {
         // The next index has twice the size.
-        self.index.bytes() * if self.is_growing() { 3 } else { 1 } + self.slabs.iter().map(Slab::bytes).sum::<usize>()
+        let index_bytes = self.index.bytes() * if self.is_growing() { 3 } else { 1 };
+        index_bytes + self.slabs.iter().map(Slab::bytes).sum::<usize>() + self.blocks.bytes()
     }
 
-    /// Returns the bytes in slots that once held an actor and are now free.
+    /// Returns the bytes in slots and blocks that once held an actor and are now free.
     pub fn free_bytes(&self) -> usize {
-        self.slabs.iter().map(|slab| slab.free * slab.slot_bytes).sum()
+        self.slabs.iter().map(Slab::free_bytes).sum::<usize>() + self.blocks.free_bytes()
     }
 }
 

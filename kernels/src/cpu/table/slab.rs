@@ -1,4 +1,4 @@
-//! Allocates the slots of one actor type.
+//! Allocates slots of one size: those of an actor type, or [blocks](super::blocks).
 
 use std::alloc::{Layout, alloc_zeroed, dealloc};
 use std::ptr::NonNull;
@@ -9,7 +9,7 @@ use ringhold_actor::registry::Load;
 
 use super::index::POINTER;
 use super::{SLOT_BYTES, Slot};
-use crate::cpu::pages::Blocks;
+use crate::cpu::pages;
 
 /// The size of a chunk, unless one slot needs more. It is a power of two that needs few allocations and wastes little on a rare
 /// type.
@@ -31,7 +31,7 @@ pub struct Slab {
     /// The encoded state of a new actor and its decoder, unless that state is zeroed memory.
     pub initial: Option<(Arc<[u8]>, Load)>,
     /// The source of chunks once the slab is large.
-    huge: Blocks,
+    huge: pages::Blocks,
 }
 
 /// A chunk's header, which its slots follow. Chunks are aligned to their size, so a slot's address gives its chunk.
@@ -58,7 +58,7 @@ fn chunk_bytes(slot_bytes: usize) -> usize {
 impl Slab {
     pub fn new(state_bytes: usize, initial: Option<(Arc<[u8]>, Load)>) -> Slab {
         let slot_bytes = (SLOT_BYTES + state_bytes).next_multiple_of(8);
-        let huge = Blocks::new(chunk_bytes(slot_bytes));
+        let huge = pages::Blocks::new(chunk_bytes(slot_bytes));
         Slab { slot_bytes, chunks: Vec::new(), newest: None, open: None, free: 0, empty: 0, initial, huge }
     }
 
@@ -100,6 +100,21 @@ impl Slab {
         self.chunks.len() * self.layout().size()
     }
 
+    pub fn free_bytes(&self) -> usize {
+        self.free * self.slot_bytes
+    }
+
+    /// Returns how much memory the next [`Slab::take`] allocates.
+    pub fn missing_bytes(&self) -> usize {
+        if self.free > 0 || self.has_new() { 0 } else { self.layout().size() }
+    }
+
+    /// Returns whether the newest chunk has slots that were never used.
+    fn has_new(&self) -> bool {
+        // SAFETY: chunks are the slab's own.
+        self.newest.is_some_and(|chunk| unsafe { chunk.as_ref() }.used < self.slots_per_chunk())
+    }
+
     fn slots_per_chunk(&self) -> usize {
         (self.layout().size() - size_of::<Chunk>()) / self.slot_bytes
     }
@@ -136,9 +151,7 @@ impl Slab {
             self.free -= 1;
             return Some(slot);
         }
-        // SAFETY: as above.
-        let has_new = self.newest.is_some_and(|chunk| unsafe { chunk.as_ref() }.used < self.slots_per_chunk());
-        if !has_new {
+        if !self.has_new() {
             let chunk = self.allocate()?;
             self.chunks.push(chunk);
             self.newest = Some(chunk);
@@ -186,8 +199,23 @@ impl Slab {
         self.free > 4 * self.slots_per_chunk() && 2 * self.free > slots
     }
 
+    /// Moves about `moved_max` slots out of the chunks that have the fewest, and calls `moved` with the old and the new place of each.
+    /// Nothing else may refer to a slot meanwhile.
+    pub fn compact(&mut self, moved_max: usize, mut moved: impl FnMut(NonNull<Slot>, NonNull<Slot>)) {
+        for chunk in self.close_sparsest(moved_max) {
+            let live: Vec<NonNull<Slot>> = self.live_slots(chunk).collect();
+            for from in live {
+                let Some(to) = self.take() else { return };
+                // SAFETY: both are slots of this slab, `to` is fresh, and nothing else refers to either.
+                unsafe { to.as_ptr().cast::<u8>().copy_from_nonoverlapping(from.as_ptr().cast(), self.slot_bytes) };
+                moved(from, to);
+                self.give_back(from);
+            }
+        }
+    }
+
     /// Returns the chunks with the fewest actors, about `moved_max` in total. New slots come from other chunks from now on.
-    pub fn close_sparsest(&mut self, moved_max: usize) -> Vec<NonNull<Chunk>> {
+    fn close_sparsest(&mut self, moved_max: usize) -> Vec<NonNull<Chunk>> {
         let newest = self.newest;
         // SAFETY: a slab's chunks are its own.
         self.chunks.sort_by_key(|chunk| (Some(*chunk) == newest, unsafe { chunk.as_ref() }.live));

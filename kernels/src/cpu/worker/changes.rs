@@ -13,7 +13,9 @@ use std::sync::Arc;
 use ringhold_actor::id::ActorId;
 use ringhold_actor::registry::Registry;
 
-use crate::checkpoint;
+use super::scratch::Scratch;
+use crate::checkpoint::{self, Stored};
+use crate::cpu::table::blocks::{Handle, Held, is_dense};
 use crate::cpu::table::{Slot, Table, Walk, prefetch_slot, state_of};
 
 /// The first mark for changed actors. Each mark differs from its alternative in the lowest bit.
@@ -39,6 +41,9 @@ pub(super) struct Changes {
     owed_list: Vec<NonNull<Slot>>,
     /// The cut's records that have been captured so far.
     pub records: Vec<u8>,
+    /// The captured actors that are open, and need not stay so.
+    pub to_close: Vec<ActorId>,
+    scratch: Scratch,
     registry: Arc<Registry>,
     /// The size of the largest record of an actor.
     record_bytes_max: usize,
@@ -66,6 +71,8 @@ impl Changes {
             owed: None,
             owed_list: Vec::new(),
             records: Vec::new(),
+            to_close: Vec::new(),
+            scratch: Scratch::default(),
             registry: registry.clone(),
             record_bytes_max: checkpoint::ACTOR_BYTES + state_bytes_max,
         }
@@ -185,7 +192,7 @@ impl Changes {
         self.owed = Some(owed);
     }
 
-    /// Returns the size of the actor's state if it was owed. The slot may be free.
+    /// Returns the size of the state in the actor's slot if it was owed. The slot may be free.
     #[inline(always)]
     fn capture_if_owed(&mut self, mut slot: NonNull<Slot>) -> Option<usize> {
         // SAFETY: slots go back to the system only in `tidy`, after which no list is used.
@@ -195,10 +202,32 @@ impl Changes {
         }
         held.touched = self.unchanged;
         let actor = &self.registry.types()[held.type_index as usize];
+        if actor.packing.is_used() {
+            self.capture_packed(slot);
+            return Some(size_of::<Handle>());
+        }
         let to = checkpoint::push_actor(&mut self.records, held.id(), held.handled, held.faults, actor.state_bytes);
         // SAFETY: the state is this slot's, of this type, and the record has room for its bytes.
         unsafe { (actor.store)(state_of(slot), to.as_mut_ptr()) };
         Some(actor.state_bytes)
+    }
+
+    #[inline(never)]
+    fn capture_packed(&mut self, slot: NonNull<Slot>) {
+        // SAFETY: the slot holds an actor whose type packs.
+        let (held, handle) = unsafe { (slot.as_ref(), Handle::of(slot)) };
+        let of = &self.registry.types()[held.type_index as usize];
+        handle.runs = 0;
+        let packed = match handle.held(of) {
+            Held::Packed(packed) => packed,
+            // SAFETY: an open block is a valid state.
+            Held::Open(state) => unsafe { self.scratch.pack(of, state) },
+        };
+        checkpoint::push_stored(&mut self.records, held.id(), held.handled, held.faults, Stored::Packed(packed));
+        let stays_dense = is_dense(of, handle.packed_bytes as usize) && is_dense(of, packed.len());
+        if handle.is_open() && !stays_dense {
+            self.to_close.push(held.id());
+        }
     }
 }
 

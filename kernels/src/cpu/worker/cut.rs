@@ -19,7 +19,7 @@ use super::switch::{HandedOver, Switch};
 use super::timers::Due;
 use super::{Step, Worker};
 use crate::checkpoint::{self, Cut, Kind as RecordKind, Record, Splitter};
-use crate::cpu::table::{Slot, Table, state_of};
+use crate::cpu::table::{Slot, Table};
 use crate::segment::Segment;
 use crate::segment::bell::wake;
 use crate::segment::staging::{self, Reader, Writer};
@@ -33,7 +33,7 @@ pub(super) const STREAM_BYTES: usize = 64 * 1024;
 const UNSTREAMED_BYTES_MAX: usize = 4 << 20;
 /// A sweep does not wait for a node that has taken nothing for this long, as when its disk hangs.
 const STREAM_PATIENCE_US: u64 = 2_000_000;
-const FITS_AGAIN: &str = "there is memory for the actors that were there before";
+pub(super) const FITS_AGAIN: &str = "there is memory for the actors that were there before";
 
 /// The barriers at which the workers of a device meet. The counters accumulate over all cuts since the host's start.
 #[derive(Default)]
@@ -366,13 +366,16 @@ impl Worker {
             Record::Actor { id, handled, faults, state } => {
                 let type_index =
                     self.registry.index_of(id.type_id).expect("the node restores types that are registered");
-                let actor = &self.registry.types()[type_index];
                 let slot = create(&mut self.table, id, type_index).expect(FITS_AGAIN);
                 self.changes.create(slot);
-                assert_eq!(state.len(), actor.state_bytes, "the node restores states of the registered layout");
-                // SAFETY: the slot is fresh and its type's; the state has the type's size.
-                let loaded = unsafe { (actor.load)(state.as_ptr(), state_of(slot)) };
-                assert!(loaded, "a state of {} {} is not a valid value of its type", actor.schema.name, id.key);
+                let loaded = if self.hot[type_index].packs() {
+                    self.restore_packed(slot, state)
+                } else {
+                    // SAFETY: the slot is fresh and its type's.
+                    unsafe { self.scratch.load(&self.registry.types()[type_index], state, slot) }
+                };
+                let name = &self.registry.types()[type_index].schema.name;
+                assert!(loaded, "a state of {name} {} is not a valid value of its type", id.key);
                 // SAFETY: as above.
                 let held = unsafe { &mut *slot.as_ptr() };
                 (held.handled, held.faults) = (handled, faults);

@@ -64,7 +64,7 @@ impl Worker {
         // segment, which this worker keeps mapped.
         let (leader, telemetry) = unsafe { (front.message.read(), self.telemetry.as_ref()) };
         let (mut id, mut stamp) = (leader.to(), leader.hlc);
-        let is_plain = |hot: &Hot| hot.type_id == id.type_id && hot.plain == leader.len_and_reason();
+        let is_plain = |hot: &Hot| hot.type_id == id.type_id && hot.in_place == leader.len_and_reason();
         // SAFETY: as for `run_on`.
         let plain = self.table.find(id).map(|slot| unsafe { slot.as_ref() }.type_index as usize);
         let plain = plain.filter(|index| is_plain(&self.hot[*index]) && self.suspects.is_empty());
@@ -130,8 +130,8 @@ impl Worker {
         let actor = unsafe { self.hot.get_unchecked(type_index) };
         if held.type_id != actor.type_id {
             self.run_for_tenant(slot, at);
-        } else if header.len_and_reason() != actor.plain {
-            self.run_marked(slot, at);
+        } else if header.len_and_reason() != actor.in_place {
+            self.run_checked(slot, at);
         } else {
             self.call(actor.run, actor.flags | asked(header), slot, at);
         }
@@ -152,17 +152,26 @@ impl Worker {
     #[inline(never)]
     fn run_for_tenant(&mut self, slot: NonNull<Slot>, at: NonNull<Header>) {
         // SAFETY: as for `run_on`.
-        let (held, header) = unsafe { (slot.as_ref(), at.as_ref()) };
+        let held = unsafe { slot.as_ref() };
         if let Some(tenant) = self.other_tenant(held.type_id, held.type_index as usize) {
             self.handled_for_tenants.count(held.type_index as usize, tenant);
         }
         let actor = &self.hot[held.type_index as usize];
         self.outbox.mark = held.type_id.0 ^ actor.type_id.0;
-        match header.len_and_reason() == actor.plain {
-            true => self.handle(slot, at),
-            false => self.run_marked(slot, at),
-        }
+        self.run_checked(slot, at);
         self.outbox.mark = 0;
+    }
+
+    /// Runs a message that may have a mark or an unexpected length, for a type that may pack.
+    #[inline(never)]
+    fn run_checked(&mut self, slot: NonNull<Slot>, at: NonNull<Header>) {
+        // SAFETY: as for `run_on`.
+        let (held, header) = unsafe { (slot.as_ref(), at.as_ref()) };
+        if header.len_and_reason() == self.hot[held.type_index as usize].plain {
+            self.handle(slot, at);
+        } else {
+            self.run_marked(slot, at);
+        }
     }
 
     /// Runs the handler for a message that has the expected length.
@@ -177,15 +186,39 @@ impl Worker {
     pub(super) fn handle_asked(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, asked: RunFlags) {
         // SAFETY: as for `run_on`.
         let actor = unsafe { self.hot.get_unchecked(slot.as_ref().type_index as usize) };
-        self.call(actor.run, actor.flags | asked, slot, at);
+        if actor.packs() {
+            self.call_packed(actor.run, actor.flags | asked, slot, at);
+        } else {
+            self.call(actor.run, actor.flags | asked, slot, at);
+        }
     }
 
-    /// Calls `run`, which is the handler of the slot's type, and finishes its run.
+    /// Calls `run`, which is the handler of the slot's type, and finishes its run. The type must not pack.
     #[inline(always)]
     pub(super) fn call(&mut self, run: Run, flags: RunFlags, slot: NonNull<Slot>, at: NonNull<Header>) {
+        // SAFETY: as for `run_on`.
+        self.call_on(unsafe { state_of(slot) }, run, flags, slot, at);
+    }
+
+    /// Like [`Worker::call`], wherever the actor's state is.
+    #[inline(always)]
+    pub(super) fn call_on(
+        &mut self,
+        state: *mut u8,
+        run: Run,
+        flags: RunFlags,
+        slot: NonNull<Slot>,
+        at: NonNull<Header>,
+    ) {
         self.outbox.begin(flags);
-        // SAFETY: the state is this slot's, of this type; the payload has the type's message size.
-        let ran = unsafe { run(state_of(slot), at, slot.as_ref().handled, &mut self.outbox) };
+        // SAFETY: the state is this actor's, of this type; the payload has the type's message size.
+        let ran = unsafe { run(state, at, slot.as_ref().handled, &mut self.outbox) };
+        self.finish(slot, at, ran);
+    }
+
+    /// Finishes a run.
+    #[inline(always)]
+    pub(super) fn finish(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, ran: RunResult) {
         if ran != RunResult::DONE {
             return self.handle_failed_run(slot, at, ran);
         }
@@ -214,11 +247,19 @@ impl Worker {
 
     /// Frees an actor: the next message creates a new one. The slot came from the table, which still holds it.
     pub(super) fn free(&mut self, slot: NonNull<Slot>) {
-        // SAFETY: the caller's.
-        let (id, type_index) = unsafe { (slot.as_ref().id(), slot.as_ref().type_index as usize) };
-        self.hot[type_index].actors -= 1;
         self.counts.stopped += 1;
         self.changes.touch(slot);
+        self.remove(slot);
+    }
+
+    /// Removes an actor that no cut is waiting for.
+    pub(super) fn remove(&mut self, slot: NonNull<Slot>) {
+        // SAFETY: as for `free`.
+        let (id, type_index) = unsafe { (slot.as_ref().id(), slot.as_ref().type_index as usize) };
+        if self.hot[type_index].packs() {
+            self.free_block(slot);
+        }
+        self.hot[type_index].actors -= 1;
         self.changes.remove(id);
         self.count_for_tenant(id.type_id, type_index, false);
         self.table.remove(slot);

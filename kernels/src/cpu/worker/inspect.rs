@@ -3,8 +3,7 @@
 use ringhold_actor::id::ActorId;
 use ringhold_actor::message::{Header, Inspected, Kind, Reason};
 
-use super::Worker;
-use crate::cpu::table::state_of;
+use super::{Worker, scratch};
 
 /// The copy of a state that is being read in pieces. The actor continues meanwhile.
 pub(super) struct Inspection {
@@ -24,7 +23,7 @@ impl Worker {
             return self.send_error(header, Reason::TooLarge, &[]);
         };
         // SAFETY: the slot came from the table just now.
-        let (held, state) = unsafe { (slot.as_ref(), state_of(slot)) };
+        let held = unsafe { slot.as_ref() };
         let actor = &self.registry.types()[held.type_index as usize];
         let about = Inspected {
             state_bytes: actor.state_bytes as u32,
@@ -40,9 +39,8 @@ impl Worker {
         let to = actor.state_bytes.min(from + room);
         let begun = self.inspection.take_if(|begun| offset > 0 && begun.id == header.to());
         let inspection = begun.unwrap_or_else(|| {
-            let mut bytes = vec![0; actor.state_bytes];
-            // SAFETY: the state is this slot's, of this type, and there is room for its bytes.
-            unsafe { (actor.store)(state, bytes.as_mut_ptr()) };
+            // SAFETY: the slot holds an actor of this type.
+            let bytes = unsafe { scratch::encode(actor, slot) };
             Inspection { id: header.to(), about, bytes }
         });
         self.send_piece(header, Inspected { offset, ..inspection.about }, &inspection.bytes[from..to]);

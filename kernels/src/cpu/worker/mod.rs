@@ -11,8 +11,10 @@ mod changes;
 mod cut;
 mod dispatch;
 mod inspect;
+mod packed;
 mod reject;
 mod report;
+mod scratch;
 mod stop;
 mod sweep;
 mod switch;
@@ -41,6 +43,7 @@ use changes::Changes;
 use cut::{Barriers, Cuts};
 use inspect::Inspection;
 use report::Counts;
+use scratch::Scratch;
 use sweep::Sweep;
 use timers::Timers;
 use watch::{CHECKED_MESSAGES, From, Watch};
@@ -64,6 +67,11 @@ pub struct Worker {
     /// The data that each message needs about its type, by the type's index in the registry.
     hot: Box<[Hot]>,
     table: Table,
+    scratch: Scratch,
+    /// The size of the states of the [cached](packed) actors.
+    cached_bytes: usize,
+    /// Whether the blocks are being tidied, which takes several steps.
+    is_tidying: bool,
     outbox: Outbox,
     ingress: Consumer<SegmentRing>,
     egress: Producer<SegmentRing>,
@@ -96,12 +104,21 @@ struct Hot {
     run: Run,
     /// [`ringhold_actor::message::Header::len_and_reason`] of its messages.
     plain: u32,
+    /// The same if the state is in the slot. If the type packs, it is a value that no header has, which closes the fast paths.
+    in_place: u32,
     /// The flags with which each run begins.
     flags: RunFlags,
     actors: u64,
     handled: u64,
     faults: u64,
     busy_ns: u64,
+}
+
+impl Hot {
+    #[inline(always)]
+    fn packs(&self) -> bool {
+        self.in_place != self.plain
+    }
 }
 
 /// The bells of a device: every worker's, and the node's.
@@ -148,6 +165,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         type_id: t.type_id,
         run: t.run,
         plain: t.message_bytes as u32,
+        in_place: if t.packing.is_used() { u32::MAX } else { t.message_bytes as u32 },
         flags: if t.undoes_effects { RunFlags::UNDOABLE } else { RunFlags::default() },
         actors: 0,
         handled: 0,
@@ -161,6 +179,9 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         registry: registry.clone(),
         hot: registry.types().iter().map(hot).collect(),
         table: Table::new(registry),
+        scratch: Scratch::default(),
+        cached_bytes: 0,
+        is_tidying: false,
         outbox: Outbox::new(index as Owner, count, owners.clone(), shape.payload_bytes_max())
             .with_shared_types(shared_types.clone())
             .with_slots(shape.slot_bytes as usize),
@@ -220,6 +241,13 @@ impl Worker {
         if self.table.needs_tidying() && !self.changes.makes_checkpoints() && self.sweep.is_none() {
             self.table.tidy();
         }
+        if !self.changes.to_close.is_empty() {
+            self.close_captured();
+        }
+        if self.is_tidying || self.table.blocks.needs_tidying() {
+            self.is_tidying = self.table.tidy_blocks();
+            self.has_progressed = true;
+        }
         if self.table.is_growing() {
             self.table.grow(ran);
             self.has_progressed = true;
@@ -229,7 +257,7 @@ impl Worker {
         let idle = self.nothing_queued() && self.inbox.is_empty() && self.ingress.is_empty() && self.sweep.is_none();
         self.report(idle);
         let waits = idle || self.is_paused && self.waiting() == 0;
-        let idle = waits && !self.cuts.are_due(&self.segment) && !self.table.is_growing();
+        let idle = waits && !self.cuts.are_due(&self.segment) && !self.table.is_growing() && !self.is_tidying;
         let due_us = self.timers.peek().map(|due| due.at_us).filter(|_| !self.is_paused);
         let poll_us = (self.is_paused || self.timers.holds_any()).then_some(now_us + HOLD_POLL_US);
         Step { ran, idle, next_timer_us: due_us.into_iter().chain(poll_us).min() }

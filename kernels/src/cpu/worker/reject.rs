@@ -17,25 +17,34 @@ use crate::cpu::table::Slot;
 
 impl Worker {
     #[cold]
-    pub(super) fn handle_failed_run(&mut self, mut slot: NonNull<Slot>, at: NonNull<Header>, ran: RunResult) {
+    pub(super) fn handle_failed_run(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, ran: RunResult) {
         let Some(fault) = ran.as_fault() else {
             return self.not_handled(at, Reason::Malformed, None);
         };
+        self.count_fault(slot);
+        // The handler has not run.
+        if fault.kind == FaultKind::KeyCollision {
+            return self.not_handled(at, Reason::KeyCollision, None);
+        }
+        self.undo_run(at, fault.kind.into(), Some(Site { line: fault.line, check: ran.check() }));
+    }
+
+    pub(super) fn count_fault(&mut self, mut slot: NonNull<Slot>) {
         // SAFETY: the slot came from the table, which still holds it: a handler that faulted has not stopped.
         let held = unsafe { slot.as_mut() };
         held.faults += 1;
         self.hot[held.type_index as usize].faults += 1;
         self.counts.faults += 1;
         self.count_fault_for_tenant(held.type_id, held.type_index as usize);
-        // The handler has not run.
-        if fault.kind == FaultKind::KeyCollision {
-            return self.not_handled(at, Reason::KeyCollision, None);
-        }
+    }
+
+    /// Drops the output of a run that has failed, except for its log lines.
+    pub(super) fn undo_run(&mut self, at: NonNull<Header>, reason: Reason, site: Option<Site>) {
         if self.outbox.done.any(RunFlags::LOGGED) {
             self.pass_on_log(at);
         }
         self.outbox.undo();
-        self.not_handled(at, fault.kind.into(), Some(Site { line: fault.line, check: ran.check() }));
+        self.not_handled(at, reason, site);
     }
 
     /// Disposes of a message that no handler will answer: its asker gets an error, or it goes to the dead-letter queue. Both happen

@@ -9,8 +9,7 @@ use ringhold_actor::asker::decode_trailer;
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::queue::Queue;
 
-use super::Worker;
-use crate::cpu::table::state_of;
+use super::{Worker, scratch};
 
 impl Worker {
     /// Stops the actor that `order` is for, and replies with the number of its messages to itself that will not run. The asks
@@ -56,9 +55,8 @@ impl Worker {
             return self.send_error(order, Reason::NoActor, &[]);
         }
         if let Some((slot, of)) = slot.zip(of).filter(|_| frees) {
-            let mut state = vec![0; of.state_bytes];
-            // SAFETY: the state is this slot's, of this type, and the vector has room for its bytes.
-            unsafe { (of.store)(state_of(slot), state.as_mut_ptr()) };
+            // SAFETY: the slot holds an actor of this type.
+            let state = unsafe { scratch::encode(of, slot) };
             askers.extend((of.askers_in_state)(&state));
             self.free(slot);
         }

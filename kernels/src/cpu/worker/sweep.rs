@@ -16,9 +16,11 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, SHARDS, shard_of};
 use ringhold_actor::message::{HEADER_BYTES, Header, Kind};
 use ringhold_actor::queue::parts;
+use ringhold_actor::schema::packed;
 
 use super::dispatch::publish_running;
 use super::{Hot, Worker};
+use crate::cpu::table::blocks::{Handle, Held};
 use crate::cpu::table::{Cursor, Slot, state_of};
 use crate::segment::bell::wake;
 
@@ -72,6 +74,7 @@ struct KeyText {
     in_state: usize,
     in_message: usize,
     bytes: usize,
+    packs: bool,
 }
 
 /// Addresses a sweep's tell to an actor.
@@ -84,9 +87,16 @@ unsafe fn address(mut at: NonNull<Header>, slot: NonNull<Slot>, key_text: Option
     unsafe {
         let header = at.as_mut();
         *header = header.with_to(ActorId { key: slot.as_ref().key, ..header.to() });
-        if let Some(KeyText { in_state, in_message, bytes }) = key_text {
-            let text = at.add(1).cast::<u8>().add(in_message);
-            text.as_ptr().copy_from_nonoverlapping(state_of(slot).add(in_state), bytes);
+        let Some(KeyText { in_state, in_message, bytes, packs }) = key_text else { return };
+        let to = at.add(1).cast::<u8>().add(in_message).as_ptr();
+        match if packs { Handle::of(slot).block() } else { Some(Held::Open(state_of(slot))) } {
+            Some(Held::Open(state)) => to.copy_from_nonoverlapping(state.add(in_state), bytes),
+            Some(Held::Packed(state)) => {
+                let text = packed::key_text(state);
+                to.write_bytes(0, bytes);
+                to.copy_from_nonoverlapping(text.as_ptr(), text.len());
+            }
+            None => to.write_bytes(0, bytes),
         }
     }
 }
@@ -155,9 +165,9 @@ impl Worker {
             let of = &self.registry.types()[type_index];
             let key = of.schema.key_type();
             let offsets = of.schema.state.key_at(key).zip(of.schema.message.key_at(key));
-            let key_text = offsets
-                .filter(|_| payload.len() == of.message_bytes)
-                .map(|(in_state, in_message)| KeyText { in_state, in_message, bytes: key.bytes() });
+            let key_text = offsets.filter(|_| payload.len() == of.message_bytes).map(|(in_state, in_message)| {
+                KeyText { in_state, in_message, bytes: key.bytes(), packs: of.packing.is_used() }
+            });
             Pass { type_index, cursor: self.table.cursor(type_index), key_text }
         });
         let mut sweep = Box::new(Sweep {
@@ -252,8 +262,8 @@ impl Worker {
         let (begun_ns, before) = (self.watch.now_ns(), self.counts.finished);
         // SAFETY: the telemetry lies in the segment, which this worker keeps mapped.
         let (like, telemetry) = (sweep.header, unsafe { self.telemetry.as_ref() });
-        let Hot { type_id, run, plain, flags, .. } = self.hot[pass.type_index];
-        if like.to().type_id == type_id && like.len_and_reason() == plain && self.suspects.is_empty() {
+        let Hot { type_id, run, in_place, flags, .. } = self.hot[pass.type_index];
+        if like.to().type_id == type_id && like.len_and_reason() == in_place && self.suspects.is_empty() {
             // As in `run_burst`, the checks of `run_now` are made once.
             publish_running(telemetry, like.to(), like.hlc);
             self.outbox.hlc = self.outbox.hlc.max(Hlc(like.hlc));

@@ -105,12 +105,7 @@ impl Worker {
         let leaves = switch.any_leaves();
         if leaves {
             for slot in leaving {
-                // SAFETY: the slot came from the table, which holds it until just below.
-                let (id, type_index) = unsafe { (slot.as_ref().id(), slot.as_ref().type_index as usize) };
-                self.hot[type_index].actors -= 1;
-                self.changes.remove(id);
-                self.count_for_tenant(id.type_id, type_index, false);
-                self.table.remove(slot);
+                self.remove(slot);
             }
             self.partition_queues(&switch);
             self.timers.retain(|due| !switch.leaves_sender(&due.header));

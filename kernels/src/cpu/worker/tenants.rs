@@ -6,7 +6,7 @@ use ringhold_actor::id::TypeId;
 use ringhold_actor::tenant::{TENANTS_MAX, Tenant};
 
 use super::Worker;
-use crate::cpu::table::SLOT_BYTES;
+use crate::cpu::table::slot_bytes;
 use crate::segment::Segment;
 
 /// The tenants' messages that a worker has handled in this step. All workers share the counters in the segment, so each adds to
@@ -46,7 +46,7 @@ impl Worker {
         self.hot[type_index].type_id.tenant_of(type_id).filter(|tenant| *tenant != Tenant::DEFAULT)
     }
 
-    /// Updates a tenant's usage for an actor that was created or freed.
+    /// Updates a tenant's usage for the slot of an actor that was created or freed.
     #[inline]
     pub(super) fn count_for_tenant(&self, type_id: TypeId, type_index: usize, made: bool) {
         let Some(tenant) = self.other_tenant(type_id, type_index) else { return };
@@ -55,7 +55,7 @@ impl Worker {
             _ = if made { count.fetch_add(by, Relaxed) } else { count.fetch_sub(by, Relaxed) }
         };
         add(&of.actors, 1);
-        add(&of.bytes, self.actor_bytes(type_index));
+        add(&of.bytes, self.slot_bytes(type_index));
         add(&self.segment.tenant_counts(tenant)[type_index].actors, 1);
     }
 
@@ -67,12 +67,19 @@ impl Worker {
 
     /// Returns whether the tenant's quota forbids creating this actor.
     pub(super) fn is_over_quota(&self, type_id: TypeId, type_index: usize) -> bool {
-        self.other_tenant(type_id, type_index).is_some_and(|tenant| {
-            self.segment.tenants().of[usize::from(tenant.0)].is_full(self.actor_bytes(type_index))
+        self.other_tenant(type_id, type_index)
+            .is_some_and(|tenant| self.segment.tenants().of[usize::from(tenant.0)].is_full(self.slot_bytes(type_index)))
+    }
+
+    /// Returns how much more memory the actors of this one's tenant may take.
+    pub(super) fn quota_left(&self, type_id: TypeId, type_index: usize) -> u64 {
+        self.other_tenant(type_id, type_index).map_or(u64::MAX, |tenant| {
+            let of = &self.segment.tenants().of[usize::from(tenant.0)];
+            of.bytes_max.load(Relaxed).saturating_sub(of.bytes.load(Relaxed))
         })
     }
 
-    fn actor_bytes(&self, type_index: usize) -> u64 {
-        (SLOT_BYTES + self.registry.types()[type_index].state_bytes.next_multiple_of(8)) as u64
+    fn slot_bytes(&self, type_index: usize) -> u64 {
+        slot_bytes(&self.registry.types()[type_index]) as u64
     }
 }

@@ -18,6 +18,8 @@ use crate::runtime::memory::{self, Limit};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often it does so in each interval while it sheds load, so that tells cannot use up the remaining memory in between.
 const POLLS_UNDER_PRESSURE: u32 = 5;
+/// Actors may grow until the memory is this full. That is above every shedding level, so that accepted messages rarely fail.
+const GROWTH_PERCENT_MAX: u64 = 97;
 
 /// The current shedding level, as decided by [`ShedPolicy`], and the counts of refusals.
 #[derive(Default)]
@@ -154,6 +156,9 @@ fn update(router: &Router, memory_max: Option<Limit>, policy: &mut ShedPolicy, n
     let memory = memory_max.map(|max| max.without_empty_node(memory::in_use(hosts)));
     let sheds_from = |max: Limit| max.bytes / 100 * Level::Sessions.begins_at_percent();
     *router.shedder.memory_left.lock() = memory.map(|(used, max)| sheds_from(max).saturating_sub(used));
+    if let Some((used, max)) = memory {
+        share_spare_memory(router, (max.bytes / 100 * GROWTH_PERCENT_MAX).saturating_sub(used));
+    }
     let devices = router.routes.present().map(|device| device.signals()).collect();
     let (level, pressure) = policy.step(now, &Signals { memory, devices });
     if level != router.shedder.level() {
@@ -165,6 +170,15 @@ fn update(router: &Router, memory_max: Option<Limit>, policy: &mut ShedPolicy, n
     *router.shedder.now.lock() = pressure;
     router.shedder.level.store(level as u8, Relaxed);
     level
+}
+
+/// Tells each device how much more memory its actors may take by growing.
+fn share_spare_memory(router: &Router, bytes: u64) {
+    let segments = router.routes.present().map(|device| device.dispatcher.lock().link().segment().clone());
+    let segments: Vec<_> = segments.filter(|segment| !segment.shape().is_ring_kernel()).collect();
+    for segment in &segments {
+        segment.node().spare_bytes.store(bytes / segments.len() as u64, Relaxed);
+    }
 }
 
 /// Describes the load that is shed at a level.

@@ -113,7 +113,7 @@ impl Tables {
         let since = Mark { epoch: *epoch, at_us: *at_us };
         let has_names = reader.selector.has_names();
         let past = if has_names { history.past(since, until) } else { None };
-        match history.changes(type_id, since, until) {
+        match history.changes(type_id, &reader.selector.layout, since, until) {
             Some(checkpoints) if !reader.known.is_empty() && past.is_some() == has_names => {
                 reader.names = past.map(Names::new);
                 reader.checkpoints = checkpoints.into();

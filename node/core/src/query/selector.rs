@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use ringhold_actor::id::TypeId;
 use ringhold_actor::registry::{ActorType, Registry};
-use ringhold_storage::checkpoints::Seen;
+use ringhold_actor::schema::packed::Stored;
+use ringhold_storage::checkpoints::{Layout, Seen};
 use ringhold_table::{Filter, Row, Selection, state_hash};
 use ringhold_wire::wire::Code;
 use ringhold_wire::wire::table::Query;
@@ -18,9 +19,9 @@ pub(super) struct Selector {
     pub selection: Selection,
     filter: Option<Filter>,
     registry: Arc<Registry>,
-    /// The present layout of the type, and the size of its state.
-    layout_hash: u64,
-    state_bytes: usize,
+    pub layout: Layout,
+    /// The plain form of the last state, if that was packed.
+    plain: Vec<u8>,
     /// The error of the first actor that could not be converted.
     failure: Option<String>,
 }
@@ -50,8 +51,8 @@ impl Selector {
             selection: Selection::parse(query.columns.as_deref(), state)
                 .map_err(|why| NoPage::refused(Code::InvalidRequest, why))?,
             registry: registry.clone(),
-            layout_hash: of.layout_hash,
-            state_bytes: of.state_bytes,
+            layout: Layout { hash: of.layout_hash, packing: of.packing.clone() },
+            plain: Vec::new(),
             failure: None,
         })
     }
@@ -63,18 +64,19 @@ impl Selector {
     /// Calls `then` with an actor's row, in the present layout, if it matches. Returns whether it does.
     #[inline]
     pub fn select(&mut self, seen: Seen<'_>, then: impl FnOnce(&Row<'_>, &Selection)) -> bool {
-        let Seen::Actor { key, handled, faults, mut state, layout_hash } = seen else { return false };
-        let converted;
-        if layout_hash != self.layout_hash || state.len() != self.state_bytes {
-            converted = self.convert(state, layout_hash);
-            match &converted {
-                Ok(present) => state = present,
-                Err(why) => {
-                    self.failure.get_or_insert_with(|| format!("actor {key} cannot be read: {why}"));
-                    return false;
-                }
+        let Seen::Actor { key, handled, faults, state, layout_hash } = seen else { return false };
+        let state = if layout_hash == self.layout.hash {
+            self.layout.packing.plain(state, &mut self.plain).map_err(|why| why.to_string())
+        } else {
+            self.convert(state, layout_hash).map(|()| &self.plain[..])
+        };
+        let state = match state {
+            Ok(state) => state,
+            Err(why) => {
+                self.failure.get_or_insert_with(|| format!("actor {key} cannot be read: {why}"));
+                return false;
             }
-        }
+        };
         let row = Row { key, handled, faults, state };
         let matches = self.filter.as_ref().is_none_or(|filter| filter.matches(&row));
         if matches {
@@ -92,14 +94,19 @@ impl Selector {
     pub fn name(&self, seen: Seen<'_>) -> String {
         let Seen::Actor { key, state, layout_hash, .. } = seen else { return String::new() };
         let of = self.actor_type();
-        let schema = of.former(layout_hash).map_or(&of.schema, |former| &former.schema);
+        let (schema, packing) =
+            of.former(layout_hash).map_or((&of.schema, &*of.packing), |of| (&of.schema, &of.packing));
+        let mut plain = Vec::new();
+        let state = packing.plain(state, &mut plain).unwrap_or_default();
         schema.key_in_state(key, state).text().unwrap_or_default().into()
     }
 
+    /// Converts a state of a former version into `plain`.
     #[cold]
-    fn convert(&self, state: &[u8], layout_hash: u64) -> Result<Vec<u8>, String> {
+    fn convert(&mut self, state: Stored<'_>, layout_hash: u64) -> Result<(), String> {
         let version = self.actor_type().former(layout_hash).ok_or("its layout is not a version of its type")?;
-        version.state(state).map_err(|why| why.to_string())
+        self.plain = version.stored_state(state).map_err(|why| why.to_string())?;
+        Ok(())
     }
 
     /// Fails if an actor was left out because it could not be converted.

@@ -7,7 +7,6 @@ use ringhold_actor::message::payload_bytes_max;
 use ringhold_actor::schema::translated::is_translation;
 use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::link::TypeFigures;
-use ringhold_kernels::table::Slot;
 use ringhold_wire::wire::{ActorType, NodeState, Status};
 
 use crate::device::dispatcher::Dispatcher;
@@ -63,8 +62,19 @@ fn sum_over_devices(router: &Router, counts: impl Fn(&Dispatcher) -> Vec<TypeFig
     sums
 }
 
-/// Returns each actor type with all counters of the node's devices, and the memory size of one actor.
-pub(super) fn type_figures(router: &Router) -> Vec<(ActorType, TypeFigures, u64)> {
+/// Returns the memory that each type's actors take on the node's devices, in the order of [`actor_types`].
+pub(crate) fn type_bytes(router: &Router) -> Vec<u64> {
+    let mut sums = vec![0; router.registry.types().len()];
+    for device in router.routes.present() {
+        for (sum, bytes) in sums.iter_mut().zip(device.dispatcher.lock().type_bytes()) {
+            *sum += bytes;
+        }
+    }
+    sums
+}
+
+/// Returns each actor type with all counters of the node's devices.
+pub(super) fn type_figures(router: &Router) -> Vec<(ActorType, TypeFigures)> {
     let figures = sum_over_devices(router, Dispatcher::type_counts);
     let types = router.registry.types().iter().zip(figures);
     let is_translated = router.registry.source_text().is_some_and(|source| is_translation(&source.text));
@@ -79,7 +89,7 @@ pub(super) fn type_figures(router: &Router) -> Vec<(ActorType, TypeFigures, u64)
                 handled: figures.handled,
                 faults: figures.faults,
             };
-            (about, figures, (size_of::<Slot>() + t.state_bytes.next_multiple_of(8)) as u64)
+            (about, figures)
         })
         .collect()
 }

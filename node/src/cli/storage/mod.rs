@@ -13,6 +13,7 @@ use std::time::Duration;
 use ringhold_actor::id::{ActorId, Form, TypeId};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::packed::Packing;
 use ringhold_kernels::checkpoint::Record;
 use ringhold_storage::archive;
 use ringhold_storage::blocks::{self, ReadOnly, Sled};
@@ -269,7 +270,7 @@ fn show(store: &Store, device: &str, epoch: u64, registry: &Registry, output: Ou
                 found.actors += 1;
                 found.handled += Form::split(handled).0;
                 found.faults += faults as u64;
-                found.state_bytes += state.len() as u64;
+                found.state_bytes += state.bytes().len() as u64;
             }
             Record::Queued { header, .. } => {
                 queued += 1;
@@ -403,7 +404,9 @@ fn show_actor(
     let wanted = ActorId::new(type_id, key.key);
     let visited = store.checkpoints.visit(device, epoch, |_, record, _| match record {
         Record::Actor { id, handled, faults, state } if id == wanted => {
-            Err(Stop::Found(handled, faults, state.to_vec()))
+            let mut buffer = Vec::new();
+            let plain = schema.and_then(|schema| Packing::of(&schema.state).plain(state, &mut buffer).ok());
+            Err(Stop::Found(handled, faults, plain.unwrap_or(state.bytes()).to_vec()))
         }
         _ => Ok(()),
     });

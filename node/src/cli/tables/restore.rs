@@ -5,10 +5,11 @@ use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 
 use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::packed::Packing;
 use ringhold_actor::schema::{Schema, Type};
 use ringhold_actor::suggest;
 use ringhold_storage::scratch::Scratch;
-use ringhold_table::Filter;
+use ringhold_table::{Filter, Row};
 use ringhold_wire::labelled;
 use ringhold_wire::tls::DEFAULT_TENANT;
 use serde_json::{Value, json};
@@ -195,7 +196,7 @@ async fn extract(
             backup.visit(&name, &folder, &mut progress("unpacked"), &mut |actor| match actor.tenant == tenant {
                 true => spools.push(&actor),
                 false => {
-                    if let Item::Actor(_) = actor.item {
+                    if let Item::Actor { .. } = actor.item {
                         *others.entry(actor.tenant.into()).or_default() += 1;
                     }
                     Ok(())
@@ -224,6 +225,9 @@ struct Spools {
 
 struct Spool {
     state: Type,
+    packing: Packing,
+    /// The plain form of the last state, if that was packed.
+    plain: Vec<u8>,
     filter: Option<Filter>,
     writer: RowWriter,
     message_bytes: usize,
@@ -251,6 +255,8 @@ impl Spools {
         let writer = RowWriter::new(file, self.folder.clone(), schema.clone());
         Ok(vacant.insert(Spool {
             state: schema.state.clone(),
+            packing: Packing::of(&schema.state),
+            plain: Vec::new(),
             filter,
             writer,
             message_bytes: schema.message.size(),
@@ -261,8 +267,8 @@ impl Spools {
     fn push(&mut self, BackedUp { layout_hash, item, .. }: &BackedUp<'_>) -> Result<(), Failure> {
         let drops_timers = self.drops_timers;
         let spool = self.of(*layout_hash)?;
-        let row = match item {
-            Item::Actor(row) => row,
+        let (row, stored) = match *item {
+            Item::Actor { key, handled, faults, state } => (Row { key, handled, faults, state: &[] }, state),
             Item::Timer { .. } if drops_timers => return Ok(()),
             Item::Timer { due_us, header, payload } => {
                 if labelled::split(payload).is_some() {
@@ -274,15 +280,18 @@ impl Spools {
                 }
                 // A forwarded ask loses its asker.
                 if let Some(message) = payload.get(..spool.message_bytes) {
-                    spool.timers.push(header.to().key, *due_us, header.hlc, message);
+                    spool.timers.push(header.to().key, due_us, header.hlc, message);
                 }
                 return Ok(());
             }
         };
-        if row.state.len() != spool.state.size() || !spool.state.is_valid(row.state) {
+        let Some(state) =
+            spool.packing.plain(stored, &mut spool.plain).ok().filter(|state| spool.state.is_valid(state))
+        else {
             let what = format!("actor {} in the backup has no state of its type: take another backup", row.key);
             return Err(Failure::new(exit::FAILED, what));
-        }
+        };
+        let row = &Row { state, ..row };
         if spool.filter.as_ref().is_none_or(|filter| filter.matches(row)) {
             spool.writer.push(row)?;
         }

@@ -3,6 +3,7 @@
 mod actors;
 mod cluster;
 mod keys;
+mod packed;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

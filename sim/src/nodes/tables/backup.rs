@@ -104,7 +104,7 @@ fn read(state: &[u8], files: &BTreeMap<DeviceNumber, Vec<u8>>) -> Result<BTreeMa
             && let Some((kind, table)) = tables.iter_mut().find(|(kind, _)| kind.id(id.key.0) == id)
             && shards.has(id.key)
         {
-            table.insert(id.key.0, kind.found(handled, faults, state));
+            table.insert(id.key.0, kind.found(handled, faults, state.bytes()));
         }
         Ok::<_, Failure>(())
     };

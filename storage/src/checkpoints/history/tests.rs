@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use ringhold_actor::id::ActorId;
+use ringhold_actor::plain::Plain;
 use ringhold_actor::tenant::Tenant;
-use ringhold_kernels::checkpoint::{self, Cut};
+use ringhold_actor::text::Text;
+use ringhold_kernels::checkpoint::{self, Cut, Stored};
 
 use super::*;
 use crate::blocks::InMemory;
@@ -19,12 +21,21 @@ const TYPE: TypeId = TypeId(7);
 /// How many messages each actor has handled, or `None` for one that was removed.
 type Actors = BTreeMap<Key, Option<u64>>;
 
+fn layout() -> Layout {
+    Layout { hash: 5, packing: Arc::new(Packing::of(&Text::<600>::describe())) }
+}
+
+/// States are plain in odd epochs and packed in even ones, which is no change.
 fn commit(store: &Checkpoints, epoch: u64, base: Option<u64>, actors: &Actors) {
     let mut parts = [Vec::new(), Vec::new()];
+    let plain = Text::<600>::new(&"x".repeat(298)).unwrap().to_bytes();
+    let mut packed = Vec::new();
+    let packing = layout().packing;
+    let state = if epoch % 2 == 1 { Stored::Plain(&plain) } else { packing.stored(Stored::Plain(&plain), &mut packed) };
     for (key, handled) in actors {
         let (to, id) = (&mut parts[key.0 as usize % 2], ActorId::new(TYPE, *key));
         match handled {
-            Some(handled) => checkpoint::push_actor(to, id, *handled, 0, 300).fill(1),
+            Some(handled) => checkpoint::push_stored(to, id, *handled, 0, state),
             None => checkpoint::push_removed(to, id),
         }
         checkpoint::push_actor(to, ActorId::new(TYPE.of_tenant(Tenant(1)), *key), 0, 0, 300);
@@ -34,7 +45,7 @@ fn commit(store: &Checkpoints, epoch: u64, base: Option<u64>, actors: &Actors) {
         checkpoint::push_cut(&mut records, &Cut { epoch, ring_pair, ..Cut::default() });
         draft.append(Part::RingPair(ring_pair), &records).unwrap();
     }
-    let of = Type { name: "t".into(), type_id: TYPE, layout_hash: 5, state_bytes: 300, actors: 0, messages: 0 };
+    let of = Type { name: "t".into(), type_id: TYPE, layout_hash: 5, state_bytes: 600, actors: 0, messages: 0 };
     draft.commit(About { at_us: epoch, ring_pairs: 2, types: vec![of], node: Vec::new() }).unwrap();
 }
 
@@ -84,7 +95,7 @@ fn tables_and_changes_are_exact_through_compactions_and_full_checkpoints() {
                 store.compact(DEVICE, &mut |_| ()).unwrap();
             }
             let since = epoch - 1 - random.next_u64() % epoch.min(if epoch % 8 == 0 { 40 } else { 3 });
-            match history.changes(TYPE, Mark { epoch: since, at_us: since }, chain.mark()) {
+            match history.changes(TYPE, &layout(), Mark { epoch: since, at_us: since }, chain.mark()) {
                 Some(found) => {
                     let found = found.into_iter().map(|mut changes| read(|each| changes.step(each)));
                     assert_eq!(found.collect::<Vec<_>>(), changed[since as usize..], "seed {seed}, epoch {epoch}");

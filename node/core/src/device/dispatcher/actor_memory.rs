@@ -10,7 +10,6 @@ use ringhold_actor::id::TypeId;
 use ringhold_actor::registry::Registry;
 use ringhold_kernels::link::{Link, Reading};
 use ringhold_kernels::ring_kernel::Plan;
-use ringhold_kernels::segment::Framing;
 use ringhold_kernels::table::SLOT_BYTES;
 
 use super::Journal;
@@ -52,7 +51,7 @@ impl ActorMemory {
     pub(super) fn new(link: &Link, registry: Arc<Registry>) -> ActorMemory {
         ActorMemory {
             registry,
-            is_limited: link.segment().shape().framing == Framing::Flits as u32,
+            is_limited: link.segment().shape().is_ring_kernel(),
             plan: None,
             used_percent: 0,
             allocated_percent: 0,

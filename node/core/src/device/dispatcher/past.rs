@@ -1,9 +1,11 @@
 //! A device's cumulative counters across all of its hosts.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 
 use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::link::{Link, Reading, TimingCounts, TypeFigures};
+use ringhold_kernels::table::{SLOT_BYTES, slot_bytes};
 
 use super::{Dispatcher, Totals};
 
@@ -53,6 +55,21 @@ impl Dispatcher {
         let mut counts = self.link.type_counts();
         counts.iter_mut().zip(&self.past.types).for_each(|(now, past)| now.add(past));
         counts
+    }
+
+    /// Returns the memory that each type's actors take, in the registry's order.
+    pub fn type_bytes(&self) -> Vec<u64> {
+        let segment = self.link.segment();
+        let workers = 0..segment.shape().workers as usize;
+        let types = self.registry.types().iter().zip(self.link.type_counts()).enumerate();
+        let bytes = types.map(|(index, (of, TypeFigures { actors, .. }))| {
+            if segment.shape().is_ring_kernel() {
+                return actors * (SLOT_BYTES + of.state_bytes.next_multiple_of(8)) as u64;
+            }
+            let blocks = workers.clone().map(|worker| segment.block_bytes(worker)[index].load(Relaxed));
+            actors * slot_bytes(of) as u64 + blocks.sum::<u64>()
+        });
+        bytes.collect()
     }
 
     /// Returns the sums of [`Dispatcher::type_counts`] over the `committed` types, and over the `fast` ones.

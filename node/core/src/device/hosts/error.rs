@@ -1,6 +1,7 @@
 //! The errors of creating a device, and of its checkpoints.
 
 use ringhold_actor::former::NotConverted;
+use ringhold_actor::id::Key;
 use ringhold_kernels::{checkpoint, segment};
 use ringhold_storage::checkpoints;
 
@@ -32,6 +33,8 @@ pub enum CheckpointError {
     Replicator(#[from] NotReplicated),
     #[error("a checkpoint of device `{device}` cannot be restored: {why}")]
     Part { device: String, why: &'static str },
+    #[error("the stored state of actor {key} of type `{name}` is not a valid value of its type")]
+    State { name: String, key: Key },
     #[error(
         "{what} of type `{name}` was made by version {version} of the type, and cannot be converted to the current \
          version: {why}. Nothing was changed: correct the conversion, or start the release that ran before"

@@ -22,6 +22,7 @@ use super::checkpointer::{self, Checkpointer, Error};
 use crate::device::dispatcher::oversized::oversized;
 use crate::device::dispatcher::{Dispatcher, Outcome};
 use crate::device::transfer::former::{Conversion, UnconvertedCounts};
+use crate::device::transfer::ring_kernel::push_unpacked;
 use crate::device::transfer::stamps::present_us;
 use crate::device::transfer::switch::Carried;
 use crate::membership::chain::adopted;
@@ -37,10 +38,11 @@ const UNSENT_BYTES_MAX: usize = 16 << 20;
 const UNSENT_PAUSE: Duration = Duration::from_millis(1);
 const UNSENT_PAUSES_MAX: usize = 100;
 
-/// A host's number of ring pairs, and its maximum payload size.
+/// The properties of a host that decide which records it gets.
 struct HostLimits {
     ring_pairs: usize,
     payload_bytes_max: usize,
+    is_ring_kernel: bool,
 }
 
 /// Reads a checkpoint for a host. `ring_pair_of` returns the host's ring pair for each record. Each ring pair's state
@@ -50,7 +52,8 @@ struct HostLimits {
 /// sent to actors that have since moved to this device, because an adoption may contain earlier messages from the same
 /// senders. A message that is too large for the host's slots becomes a dead letter.
 ///
-/// Returns the number of actors, and whether the checkpoint also contains actors that have no ring pair on this host.
+/// Returns the number of actors, and whether the next checkpoint should be a full one: this one also contains actors that have no ring
+/// pair on this host, or states that an earlier release has not packed.
 ///
 /// # Errors
 /// If the checkpoint cannot be read, or `pass_on` fails because the host has exited.
@@ -62,7 +65,7 @@ fn read(
     former: &Conversion,
     adoptions: &[Carried],
     now_us: u64,
-    HostLimits { ring_pairs, payload_bytes_max }: HostLimits,
+    HostLimits { ring_pairs, payload_bytes_max, is_ring_kernel }: HostLimits,
     ring_pair_of: impl Fn(&Record<'_>) -> Option<usize>,
     pass_on: impl Fn(usize, Vec<u8>) -> Result<(), Error>,
 ) -> Result<(u64, bool), Error> {
@@ -85,6 +88,13 @@ fn read(
         checkpoint::push_message(&mut last[ring_pair], RecordKind::Queued, 1, &header, payload);
         true
     };
+    let push = |out: &mut Vec<u8>, record: &Record<'_>, bytes: &[u8]| {
+        if is_ring_kernel {
+            return push_unpacked(out, former.registry(), record, bytes);
+        }
+        out.extend_from_slice(bytes);
+        Ok(())
+    };
     let (mut actors, mut hlc, mut stale) = (0, 0, false);
     if epoch > 0 {
         let made_us = store.manifest(device, epoch)?.at_us;
@@ -94,7 +104,10 @@ fn read(
                 Record::Cut(cut) => hlc = hlc.max(cut.hlc),
                 _ if record.is_dispatcher_state() => return Ok(()),
                 Record::Actor { .. } if ring_pair_of(&record).is_none() => stale = true,
-                Record::Actor { .. } => actors += 1,
+                Record::Actor { id, state, .. } => {
+                    actors += 1;
+                    stale = stale || former.registry().would_pack(id.type_id, state);
+                }
                 _ => {}
             }
             if replaced(&record, &mut first) {
@@ -115,7 +128,7 @@ fn read(
                         payload,
                     );
                 }
-                _ => first[ring_pair].extend_from_slice(bytes),
+                _ => push(&mut first[ring_pair], &record, bytes)?,
             }
             match first[ring_pair].len() >= CHUNK_BYTES {
                 true => pass_on(ring_pair, std::mem::replace(&mut first[ring_pair], Vec::with_capacity(CHUNK_BYTES))),
@@ -144,7 +157,7 @@ fn read(
                         payload,
                     );
                 }
-                _ => first[ring_pair].extend_from_slice(bytes),
+                _ => push(&mut first[ring_pair], record, bytes)?,
             }
             Ok(())
         };
@@ -263,12 +276,13 @@ pub(super) fn restore_dispatcher(
 impl Device {
     /// Sends the initial state to the host of the current term. Returns early if the host exits in the meantime.
     pub(in crate::device) async fn restore(&self, checkpointer: &Arc<Checkpointer>, term: u64) -> Result<(), Error> {
-        let (mut epoch, ring_pairs, payload_bytes_max, router, mut lacks_after) = {
+        let (mut epoch, shape, router, mut lacks_after) = {
             let mut dispatcher = self.dispatcher.lock();
             let (epoch, lacks_after, link) =
                 (dispatcher.journal.epoch(), dispatcher.adoptions.missing_after(), dispatcher.link());
-            (epoch, link.ring_pairs(), link.segment().shape().payload_bytes_max(), link.router(), lacks_after)
+            (epoch, *link.segment().shape(), link.router(), lacks_after)
         };
+        let ring_pairs = shape.ring_pairs();
         let (store, name) = (checkpointer.options.store.clone(), checkpointer.stored_as.clone());
         failpoint!(Failpoint::BeginsOlder => epoch = older(&store, &name, epoch));
         failpoint!(Failpoint::ForgetsAdoptions => lacks_after = None);
@@ -309,7 +323,11 @@ impl Device {
             // layouts.
             stale.fetch_or(former.is_needed(), SeqCst);
             let ring_pair_of = |record: &Record<'_>| router.ring_pair_of_record(record);
-            let limits = HostLimits { ring_pairs, payload_bytes_max };
+            let limits = HostLimits {
+                ring_pairs,
+                payload_bytes_max: shape.payload_bytes_max(),
+                is_ring_kernel: shape.is_ring_kernel(),
+            };
             let (actors, is_stale) =
                 read(&store, &name, epoch, &former, &adoptions, now_us, limits, ring_pair_of, pass_on)?;
             stale.fetch_or(is_stale, SeqCst);
@@ -427,7 +445,7 @@ mod tests {
             ring_pair.lock().extend(bytes);
             Ok(())
         };
-        let limits = HostLimits { ring_pairs: 1, payload_bytes_max: 60 };
+        let limits = HostLimits { ring_pairs: 1, payload_bytes_max: 60, is_ring_kernel: false };
         let former = Conversion::of(&store, DEVICE, 1, &Arc::default(), 0).unwrap();
         read(&store, DEVICE, 1, &former, &[adoption], 0, limits, ring_pair_of, pass_on).unwrap();
         let ring_pair = ring_pair.into_inner();
@@ -467,7 +485,7 @@ mod tests {
             ring_pair.lock().extend(bytes);
             Ok(())
         };
-        let limits = HostLimits { ring_pairs: 1, payload_bytes_max: 60 };
+        let limits = HostLimits { ring_pairs: 1, payload_bytes_max: 60, is_ring_kernel: false };
         let former = Conversion::of(&store, "cpu0", 1, &Arc::default(), 0).unwrap();
         read(&store, "cpu0", 1, &former, &[], 0, limits, |_| Some(0), pass_on).unwrap();
         let ring_pair = ring_pair.into_inner();

@@ -40,9 +40,11 @@ pub(super) fn find(
         if let Record::Actor { id, handled, state, .. } = record
             && let Some(tenant) = doubtful.iter().find_map(|of| of.tenant_of(id.type_id))
             && let Some(version) = conversion.version(id.type_id)
-            && let Err(why) = version.state(state)
+            && let Err(why) = version.stored_state(state)
         {
             let misfits = found.entry(version.schema.name.clone()).or_insert_with(|| {
+                let mut plain = Vec::new();
+                let state = version.packing.plain(state, &mut plain).unwrap_or_default();
                 let key = version.schema.key_in_state(id.key, state).with_form(Form::split(handled).1);
                 let tenant = of_tenant(cluster, tenant);
                 let why = matches!(why, NotConverted::Value { .. }).then(|| why.to_string());

@@ -7,8 +7,10 @@ use std::time::Duration;
 use ringhold_actor::registry::{Registry, SourceText};
 use ringhold_actor::schema::Type;
 use ringhold_actor::schema::lineage::{Edits, Lineage};
+use ringhold_actor::schema::packed::Packing;
 use ringhold_cluster::jobs::{Jobs, on};
 use ringhold_cluster::state::{NewRevision, Retraction, State, pack_lineage, unpack_lineage};
+use ringhold_kernels::table::slot_bytes;
 use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::program::{NodeProgress, RevisionSource, Unconverted};
@@ -29,7 +31,7 @@ use crate::node::join::node_types;
 use crate::node::types::{by_type, check_actor_types, check_device_types};
 use crate::node::{Storage, factory};
 use crate::runtime::memory;
-use crate::telemetry::snapshot::actor_types;
+use crate::telemetry::snapshot::{actor_types, type_bytes};
 
 /// How long the check of stored types waits for new checkpoints.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -124,7 +126,10 @@ impl Preparer {
         let (mut unloadable, misfits) = self.check_checkpoints(self.store()?, &registry).await?;
         let mut actors = BTreeMap::new();
         let running = self.router().map(|router| actor_types(&router)).unwrap_or_default();
-        check_memory(&running, &registry, config.limits.memory_bytes.unwrap_or_else(memory::total_bytes))?;
+        if let Some(router) = self.router() {
+            let limit_bytes = config.limits.memory_bytes.unwrap_or_else(memory::total_bytes);
+            check_memory(&running, &type_bytes(&router), &registry, limit_bytes)?;
+        }
         for of in running.into_iter().filter(|of| of.actors > 0) {
             // A device may not have made a checkpoint in its present layouts yet.
             if !loads_states(&registry, &of.schema.name, of.layout_hash) {
@@ -263,11 +268,17 @@ impl Participant for Preparer {
 }
 
 /// Refuses states that would outgrow the memory, because they could not be shrunk again. A checkpoint needs a copy of them.
-fn check_memory(running: &[ActorType], next: &Registry, limit_bytes: u64) -> Result<(), Failed> {
-    let total =
-        |bytes: &dyn Fn(&ActorType) -> usize| running.iter().map(|of| of.actors * bytes(of) as u64).sum::<u64>();
-    let before = total(&|of| of.schema.state.size());
-    let after = total(&|of| next.by_name(&of.schema.name).map_or(0, |next| next.state_bytes));
+/// `type_bytes` is the memory of each running type.
+fn check_memory(running: &[ActorType], type_bytes: &[u64], next: &Registry, limit_bytes: u64) -> Result<(), Failed> {
+    let next_bytes = |(of, bytes): (&ActorType, &u64)| {
+        let Some(next) = next.by_name(&of.schema.name) else { return 0 };
+        let Some(initial) = next.packing.initial() else { return of.actors * slot_bytes(next) as u64 };
+        // A packed state grows by its new fields, whatever its capacities are.
+        let added = initial.len().saturating_sub(Packing::of(&of.schema.state).initial().map_or(0, <[u8]>::len));
+        bytes + of.actors * added as u64
+    };
+    let before: u64 = type_bytes.iter().sum();
+    let after: u64 = running.iter().zip(type_bytes).map(next_bytes).sum();
     if after <= before.max(limit_bytes / 2) {
         return Ok(());
     }

@@ -31,7 +31,7 @@ use super::health::report::Report;
 use crate::device::{DeviceFigures, START_REASONS};
 use crate::messaging::Router;
 use crate::messaging::observed::TimeCounts;
-use crate::telemetry::snapshot::type_figures;
+use crate::telemetry::snapshot::{type_bytes, type_figures};
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
@@ -135,11 +135,10 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
             failing: balancing.failed.len(),
         }),
     };
-    let types = type_figures(router).into_iter().map(|(about, figures, actor_bytes)| TypeSnapshot {
-        busy_ns: figures.busy_ns,
-        memory_bytes: about.actors * actor_bytes,
-        about,
-    });
+    let types = type_figures(router)
+        .into_iter()
+        .zip(type_bytes(router))
+        .map(|((about, figures), memory_bytes)| TypeSnapshot { busy_ns: figures.busy_ns, memory_bytes, about });
     // Export zeros too, because a series that starts at 1 does not show its first increase.
     let mut unhandled: BTreeMap<Reason, u64> = Reason::ALL.iter().map(|reason| (*reason, 0)).collect();
     let mut starts: BTreeMap<&str, u64> = START_REASONS.iter().map(|reason| (*reason, 0)).collect();

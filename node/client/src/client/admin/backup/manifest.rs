@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::client::admin::{DeviceNumber, NodeNumber};
 use crate::client::text::{bytes, counted, fine_span};
 
-/// The version of the directory format that this build reads and writes.
-pub const FORMAT: u32 = 1;
+/// The version of the directory format that this build writes. It also reads the earlier ones.
+pub const FORMAT: u32 = 2;
 
 /// Surround the manifest's checksum, which is its last field and covers all bytes before it.
 const CHECKSUM_START: &str = ",\n  \"crc32\": \"";
@@ -145,7 +145,7 @@ impl Contents {
         // Check the version first, because another one may have other fields.
         let value: serde_json::Value = serde_json::from_str(text).map_err(|why| damaged(&why.to_string()))?;
         match value["format"].as_u64() {
-            Some(format) if format == u64::from(FORMAT) => {}
+            Some(format) if (1..=u64::from(FORMAT)).contains(&format) => {}
             found => return Err(BadManifest::Format(found.unwrap_or(0))),
         }
         serde_json::from_value(value).map_err(|why| damaged(&why.to_string()))

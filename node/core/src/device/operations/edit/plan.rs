@@ -8,13 +8,15 @@ use ringhold_actor::id::{ActorId, Form, Key, KeyType, TypeId, UntypedKey};
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::registry::ActorType;
 use ringhold_actor::schema::Schema;
-use ringhold_kernels::checkpoint::{self, Cut, Record};
+use ringhold_actor::schema::packed::Packing;
+use ringhold_kernels::checkpoint::{self, Cut, Record, Stored};
 use ringhold_storage::checkpoints::{self, Checkpoints, Part};
 use ringhold_table::{Filter, Row};
 use ringhold_wire::wire::{EDITED_KEYS_MAX, Edited, Existing};
 
 use super::EditError;
 use super::room::Room;
+use crate::device::hosts::CheckpointError;
 use crate::membership::shards::ShardSet;
 
 /// How many bytes of records are passed to the store at a time.
@@ -39,6 +41,7 @@ pub(crate) struct ImportedActors {
     state_bytes: usize,
     /// The schema of the actors, for the text of their keys.
     schema: Schema,
+    packing: Packing,
     /// The key and the counts of handled messages and of faults, in the order of `states`.
     heads: Vec<(Key, u64, u32)>,
     states: Vec<u8>,
@@ -65,6 +68,7 @@ impl ImportedActors {
             existing,
             state_bytes: schema.state.size(),
             schema: schema.clone(),
+            packing: Packing::of(&schema.state),
             heads,
             states,
             places,
@@ -115,6 +119,11 @@ impl ImportedActors {
             ));
         }
         Ok(())
+    }
+
+    /// Returns the state at `place` as it is to be stored.
+    fn stored<'a>(&'a self, place: usize, buffer: &'a mut Vec<u8>) -> Stored<'a> {
+        self.packing.stored(Stored::Plain(&self.states[place * self.state_bytes..][..self.state_bytes]), buffer)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -201,6 +210,8 @@ impl Edit {
         // The asks that those actors can no longer answer: each actor with an asker.
         let mut dropped = Vec::new();
         let mut messages = 0;
+        let mut plain = Vec::new();
+        let mut packed = Vec::new();
         let ends_found = !matches!(&self.action, EditAction::Import(actors) if actors.existing == Existing::Keep);
         store.visit::<EditError>(device, base, |part, record, bytes| {
             // Actors are visited before all other records.
@@ -224,13 +235,16 @@ impl Edit {
                 room.count_timer(header.from().key);
             }
             match record {
-                Record::Actor { id, handled, faults, state } => {
-                    room.count(id);
+                Record::Actor { id, handled, faults, state: stored } => {
+                    room.count(id, stored);
                     if id.type_id != self.type_id || !self.shards.has(id.key) {
                         return Ok(());
                     }
+                    let invalid = |_| CheckpointError::State { name: of.schema.name.clone(), key: id.key };
+                    let state;
                     match &self.action {
                         EditAction::Delete(filter) => {
+                            state = of.packing.plain(stored, &mut plain).map_err(invalid)?;
                             let row = Row { key: id.key, handled, faults, state };
                             if filter.as_ref().is_some_and(|filter| !filter.matches(&row)) {
                                 return Ok(());
@@ -239,8 +253,12 @@ impl Edit {
                         }
                         EditAction::Import(actors) => {
                             let Some(&place) = actors.places.get(&id.key) else { return Ok(()) };
+                            state = of.packing.plain(stored, &mut plain).map_err(invalid)?;
                             actors.check_same_key(id.key, place, handled, state).map_err(EditError::KeyCollision)?;
                             exists[place] = true;
+                            if ends_found {
+                                room.replace(stored, actors.stored(place, &mut packed));
+                            }
                             if let form @ (Form::Number | Form::Name) = Form::split(handled).1
                                 && actors.schema.key_type() == KeyType::Untyped
                             {
@@ -285,11 +303,11 @@ impl Edit {
                     room.check_timers().map_err(EditError::NoRoom)?;
                     plan.add_timers(self.type_id, timers());
                 }
-                for (&(key, ..), exists) in actors.heads.iter().zip(exists) {
+                for (place, (&(key, ..), exists)) in actors.heads.iter().zip(exists).enumerate() {
                     let is_new = !exists;
                     if is_new {
                         plan.edited.created += 1;
-                        room.count(ActorId::new(self.type_id, key));
+                        room.create(key, actors.stored(place, &mut packed));
                     }
                     if is_new || ends_found {
                         plan.changed.push(key);
@@ -321,18 +339,18 @@ impl Edit {
         let about = store.about(&*store.manifest(device, plan.base)?)?;
         let (mut draft, mut records) = (store.begin(device, epoch, Some(plan.base))?, Vec::new());
         let mut place = 0;
+        let mut packed = Vec::new();
         for key in &plan.changed {
             let id = ActorId::new(self.type_id, *key);
             match &self.action {
                 EditAction::Delete(_) => checkpoint::push_removed(&mut records, id),
                 EditAction::Import(actors) => {
-                    let ImportedActors { state_bytes, heads, states, .. } = &**actors;
+                    let heads = &actors.heads;
                     place +=
                         heads[place..].iter().position(|head| head.0 == *key).expect("the plan keeps the rows' order");
                     let (_, handled, faults) = heads[place];
                     let handled = plan.forms.get(key).map_or(handled, |form| form.join(handled));
-                    checkpoint::push_actor(&mut records, id, handled, faults, *state_bytes)
-                        .copy_from_slice(&states[place * state_bytes..][..*state_bytes]);
+                    checkpoint::push_stored(&mut records, id, handled, faults, actors.stored(place, &mut packed));
                 }
             }
             if records.len() >= CHUNK_BYTES {

@@ -8,9 +8,10 @@ use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::outbox::{Owners, shard_of};
 use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_actor::tenant::Tenant;
+use ringhold_kernels::checkpoint::Stored;
 use ringhold_kernels::ring_kernel::Plan;
 use ringhold_kernels::segment::Segment;
-use ringhold_kernels::table::SLOT_BYTES;
+use ringhold_kernels::table::{self, SLOT_BYTES};
 
 /// How much of a ring kernel's memory for actors an import may fill. The rest is for actors that messages create.
 const KERNEL_FILLED_PERCENT: u64 = 80;
@@ -41,8 +42,11 @@ pub(super) struct Room {
     actors: Vec<Vec<u64>>,
     /// Timers, by worker.
     timers: Vec<u64>,
-    /// The tenant's actors, by type.
-    of_tenant: Vec<u64>,
+    /// The number of the tenant's actors, and their size.
+    tenant_actors: u64,
+    tenant_bytes: u64,
+    /// How much the import adds to that size.
+    added_bytes: i64,
     /// The last type id that was counted, its index, and whether it is the tenant's. Actors of one type come in long
     /// runs.
     last: Option<(TypeId, usize, bool)>,
@@ -60,7 +64,9 @@ impl Room {
             kernel: (table_bytes > 0).then(|| Plan::with_table_bytes(table_bytes, &registry, shape)),
             actors: vec![vec![0; types]; shape.workers as usize],
             timers: vec![0; shape.workers as usize],
-            of_tenant: vec![0; types],
+            tenant_actors: 0,
+            tenant_bytes: 0,
+            added_bytes: 0,
             last: None,
             registry,
         }
@@ -73,7 +79,7 @@ impl Room {
     }
 
     /// Counts an actor, unless its shard has left the device.
-    pub fn count(&mut self, ActorId { key, type_id }: ActorId) {
+    pub fn count(&mut self, ActorId { key, type_id }: ActorId, state: Stored<'_>) {
         if self.last.is_none_or(|(last, ..)| last != type_id) {
             let is_tenants = self.registry.tenant_of(type_id) == self.tenant;
             let own = self.registry.plain(type_id);
@@ -83,8 +89,26 @@ impl Room {
         let worker = self.actors.get_mut(usize::from(self.owners.of_shard(shard_of(key))));
         if let (Some(worker), Some((_, index, is_tenants))) = (worker, self.last) {
             worker[index] += 1;
-            self.of_tenant[index] += u64::from(is_tenants);
+            if is_tenants {
+                self.tenant_actors += 1;
+                self.tenant_bytes += self.actor_bytes(&self.registry.types()[index], state);
+            }
         }
+    }
+
+    /// Counts an actor that the import creates.
+    pub fn create(&mut self, key: Key, state: Stored<'_>) {
+        let before = self.tenant_bytes;
+        self.count(ActorId::new(self.imported, key), state);
+        self.added_bytes += (self.tenant_bytes - before) as i64;
+    }
+
+    /// Gives the actor that was counted last another state.
+    pub fn replace(&mut self, old: Stored<'_>, new: Stored<'_>) {
+        let Some((_, index, _)) = self.last else { return };
+        let [old, new] = [old, new].map(|state| self.actor_bytes(&self.registry.types()[index], state) as i64);
+        self.tenant_bytes = self.tenant_bytes.saturating_add_signed(new - old);
+        self.added_bytes += new - old;
     }
 
     pub fn count_timer(&mut self, sender: Key) {
@@ -111,7 +135,7 @@ impl Room {
     /// # Errors
     /// A description of the exceeded limit, with the remedy.
     pub fn check(&self, created: u64) -> Result<(), String> {
-        if created == 0 {
+        if created == 0 && self.added_bytes <= 0 {
             return Ok(());
         }
         self.check_quota(created)?;
@@ -121,26 +145,24 @@ impl Room {
         }
     }
 
-    fn slot_bytes(&self, of: &ActorType) -> u64 {
-        let spare = if self.kernel.is_some() { of.cuda_spare_bytes } else { 0 };
-        (SLOT_BYTES + of.state_bytes.next_multiple_of(8) + spare) as u64
+    fn actor_bytes(&self, of: &ActorType, state: Stored<'_>) -> u64 {
+        if self.kernel.is_some() { kernel_slot_bytes(of) } else { table::actor_bytes(of, state.bytes().len()) as u64 }
     }
 
     fn check_quota(&self, created: u64) -> Result<(), String> {
         let Allowance { tenant, actors_max, bytes_max, .. } = &self.allowance;
-        let actors: u64 = self.of_tenant.iter().sum();
-        let bytes: u64 = self.of_tenant.iter().zip(self.registry.types()).map(|(n, of)| n * self.slot_bytes(of)).sum();
+        let Room { tenant_actors: actors, tenant_bytes: bytes, .. } = *self;
         let over = match (actors > *actors_max, bytes > *bytes_max) {
             (true, _) => format!("{actors} actors there, and its quota allows {actors_max}"),
             (false, true) => format!("{bytes} bytes of actors there, and its quota allows {bytes_max}"),
             (false, false) => return Ok(()),
         };
-        Err(format!("with {created} new actors, tenant `{tenant}` would have {over}: raise the quota, or import fewer"))
+        Err(format!("with {}, tenant `{tenant}` would have {over}: raise the quota, or import fewer", added(created)))
     }
 
     /// Each worker has its own index, and allocates whole pages for each type.
     fn check_kernel(&self, plan: &Plan, created: u64) -> Result<(), String> {
-        let pages_of = |(actors, of): (&u64, &ActorType)| actors.div_ceil(plan.page_bytes / self.slot_bytes(of));
+        let pages_of = |(actors, of): (&u64, &ActorType)| actors.div_ceil(plan.page_bytes / kernel_slot_bytes(of));
         let pages: u64 =
             self.actors.iter().flat_map(|worker| worker.iter().zip(self.registry.types())).map(pages_of).sum();
         let fullest: u64 = self.actors.iter().map(|worker| worker.iter().sum()).max().unwrap_or(0);
@@ -155,13 +177,23 @@ impl Room {
     }
 
     fn check_node(&self, created: u64) -> Result<(), String> {
-        let needed = created * self.registry.get(self.imported).map_or(0, |of| self.slot_bytes(of) + INDEX_BYTES);
+        let needed = (created * INDEX_BYTES).saturating_add_signed(self.added_bytes);
         match self.allowance.node_bytes {
             Some(left) if needed > left => Err(format!(
-                "{created} new actors take {needed} bytes, and the node has {left} left before it sheds load: give it more \
-                 memory (`limits.memory_bytes`), add nodes, or import fewer"
+                "{} take {needed} bytes, and the node has {left} left before it sheds load: give it more \
+                 memory (`limits.memory_bytes`), add nodes, or import fewer",
+                added(created)
             )),
             _ => Ok(()),
         }
     }
+}
+
+fn kernel_slot_bytes(of: &ActorType) -> u64 {
+    (SLOT_BYTES + of.state_bytes.next_multiple_of(8) + of.cuda_spare_bytes) as u64
+}
+
+/// Names the cause of an import's need for memory.
+fn added(created: u64) -> String {
+    if created == 0 { "the larger states".into() } else { format!("{created} new actors") }
 }

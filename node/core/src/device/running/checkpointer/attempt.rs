@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::{Checkpointer, Error};
 use crate::device::dispatcher::{Noted, Outcome};
 use crate::device::running::{Device, Outlet};
+use crate::device::transfer::ring_kernel::StatePacker;
 use crate::device::transfer::switch::{Carried, Leaving, LeavingPart, Switch};
 use crate::membership::shards::ShardSet;
 
@@ -177,7 +178,7 @@ impl Checkpointer {
         let whole =
             *self.whole_next.lock() || self.stale.load(SeqCst) || self.needs_full() || (leaving.is_some() && !switches);
         let cut_us = device.network.steady_us();
-        let (epoch, base, ring_pairs, down) = {
+        let (epoch, base, shape, down) = {
             let mut dispatcher = device.dispatcher.lock();
             if !dispatcher.has_host() || !dispatcher.link().is_running() {
                 return Err(Error::HostEnded);
@@ -206,9 +207,10 @@ impl Checkpointer {
             dispatcher.journal.expect_checkpoint(epoch, began, self.figures.lock().took);
             let base = (!whole).then_some(base);
             dispatcher.begin_checkpoint(base);
-            (epoch, base, dispatcher.link().ring_pairs(), down)
+            (epoch, base, *dispatcher.link().segment().shape(), down)
         };
-        let parts = (0..ring_pairs).map(|_| Collecting::default()).collect();
+        let packer = || shape.is_ring_kernel().then(|| StatePacker::new(&device.registry)).flatten();
+        let parts = (0..shape.ring_pairs()).map(|_| Collecting { packer: packer(), ..Collecting::default() }).collect();
         Ok(Attempt {
             began,
             cut_us,
@@ -495,6 +497,7 @@ impl Drop for Awaiting<'_> {
 #[derive(Default)]
 struct Collecting {
     bytes: Vec<u8>,
+    packer: Option<StatePacker>,
     splitter: Splitter,
     /// The last bytes so far. A whole part ends with its cut.
     tail: Vec<u8>,
@@ -505,6 +508,9 @@ struct Collecting {
 
 impl Collecting {
     fn scan(&mut self, leaving: Option<&ShardSet>) -> Result<(), checkpoint::Error> {
+        if let Some(packer) = &mut self.packer {
+            packer.pack(&mut self.bytes)?;
+        }
         self.tail.extend_from_slice(&self.bytes[self.bytes.len().saturating_sub(CUT_BYTES)..]);
         self.tail.drain(..self.tail.len().saturating_sub(CUT_BYTES));
         let Some(leaving) = leaving else { return Ok(()) };

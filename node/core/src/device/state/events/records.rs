@@ -105,7 +105,9 @@ impl Events {
     }
 
     fn try_restore(&mut self, record: &Record<'_>, origin: Origin) -> Option<()> {
-        let Record::Actor { id, handled, faults, state } = *record else { return None };
+        let Record::Actor { id, handled, faults, state: checkpoint::Stored::Plain(state) } = *record else {
+            return None;
+        };
         let (tenant, rest) = state.split_first_chunk()?;
         let log = self.add_log(TypeId(faults), Tenant(u32::from_le_bytes(*tenant).try_into().ok()?));
         let serial = Serial::of(id);

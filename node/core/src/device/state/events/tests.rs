@@ -5,6 +5,7 @@ use ringhold_wire::wire::events::Gap;
 
 use super::*;
 use crate::device::state::shard_records::{HeldAnswers, Origin, Records};
+use ringhold_kernels::checkpoint::Stored;
 
 const NOW_US: u64 = 1_800_000_000_000_000;
 const PLANE: TypeId = TypeId(7);
@@ -388,14 +389,14 @@ fn records_have_the_documented_format_and_invalid_ones_are_refused() {
     let positions = [&2u32.to_le_bytes()[..], &[1, first, 0].map(u64::to_le_bytes).concat()].concat();
     let batch = [&[2, 0, 0, 0, 1, 0, 0, 0][..], &[1, 2].map(u64::to_le_bytes).concat(), &[1, 0, 0, 9]].concat();
     let expected = [
-        Record::Actor { id: id(7, SHARD), handled: first + 1, faults: 7, state: &positions },
-        Record::Actor { id: id(7, SHARD + 1), handled: first, faults: 7, state: &positions },
-        Record::Actor { id: id(first, SHARD), handled: LAYOUT, faults: 7, state: &batch },
+        Record::Actor { id: id(7, SHARD), handled: first + 1, faults: 7, state: Stored::Plain(&positions) },
+        Record::Actor { id: id(7, SHARD + 1), handled: first, faults: 7, state: Stored::Plain(&positions) },
+        Record::Actor { id: id(first, SHARD), handled: LAYOUT, faults: 7, state: Stored::Plain(&batch) },
     ];
     let written = Device::with(&[1]).write(true, SHARD, &[9]);
     assert_eq!(checkpoint::records(&written).map(Result::unwrap).collect::<Vec<_>>(), expected);
     for (number, state) in [(7, &positions[..20]), (first, &batch[..6])] {
-        let record = Record::Actor { id: id(number, SHARD), handled: 0, faults: 7, state };
+        let record = Record::Actor { id: id(number, SHARD), handled: 0, faults: 7, state: Stored::Plain(state) };
         assert!(Events::default().restore(&record, Origin::Checkpoint).is_err());
     }
 }

@@ -129,7 +129,9 @@ impl IdempotencyKeys {
 
 /// Decodes a key, and the askers of its waiting repeats.
 fn read(record: &Record<'_>) -> Option<(Digest, Entry, Vec<u64>)> {
-    let Record::Actor { id, handled: hash, faults: layout, state } = *record else { return None };
+    let Record::Actor { id, handled: hash, faults: layout, state: checkpoint::Stored::Plain(state) } = *record else {
+        return None;
+    };
     let (digest, rest) = state.split_first_chunk()?;
     let (&[tenant, outcome, by_meaning @ (0 | 1), 0], rest) = rest.split_first_chunk()? else { return None };
     let (word, rest) = rest.split_first_chunk()?;

@@ -297,7 +297,9 @@ fn a_stored_record_that_hashes_the_bytes_of_its_message_is_recognised() {
         keys.note(false);
         let bytes = written(keys, true);
         let record = checkpoint::records(&bytes).next().unwrap().unwrap();
-        let Record::Actor { handled, state, .. } = record else { panic!("a key is stored as an actor") };
+        let Record::Actor { handled, state: checkpoint::Stored::Plain(state), .. } = record else {
+            panic!("a key is stored as an actor")
+        };
         assert_eq!([handled == message_hash(&payload), state[18] == 0], [is_by_bytes; 2]);
         let restored = &mut IdempotencyKeys::new(registry.clone(), true);
         restored.restore(&record, Origin::Checkpoint).unwrap();
@@ -338,9 +340,19 @@ fn a_damaged_record_is_an_error_and_never_a_panic() {
     assert_eq!([1, 2].map(|number| ask(source, number, "a")), [Verdict::New, Verdict::Waits]);
     source.note(false);
     let bytes = written(source, true);
-    let Some(Ok(Record::Actor { id, state, .. })) = checkpoint::records(&bytes).next() else { panic!("there is one") };
-    let restores =
-        |state: &[u8]| keys().restore(&Record::Actor { id, handled: 0, faults: 0, state }, Origin::Checkpoint).is_ok();
+    let Some(Ok(Record::Actor { id, state: checkpoint::Stored::Plain(state), .. })) =
+        checkpoint::records(&bytes).next()
+    else {
+        panic!("there is one")
+    };
+    let restores = |state: &[u8]| {
+        keys()
+            .restore(
+                &Record::Actor { id, handled: 0, faults: 0, state: checkpoint::Stored::Plain(state) },
+                Origin::Checkpoint,
+            )
+            .is_ok()
+    };
     assert!((0..=state.len()).filter(|len| restores(&state[..*len])).eq([32, 40]));
     for (at, byte) in [(17, 0), (17, 4), (18, 2), (19, 1)] {
         let mut state = state.to_vec();

@@ -79,7 +79,7 @@ impl Records for Letters {
 }
 
 fn read(record: &Record<'_>) -> Option<(Serial, Letter)> {
-    let Record::Actor { id, handled, faults, state } = *record else { return None };
+    let Record::Actor { id, handled, faults, state: checkpoint::Stored::Plain(state) } = *record else { return None };
     let (node, bytes) = state.split_first_chunk()?;
     let letter = DeadLetter::from_bytes(bytes).filter(|letter| shard_of(letter.header.to().key) == shard_of(id.key))?;
     let number = handled.checked_sub(1).map(|value| Number { node: u64::from_le_bytes(*node), value });

@@ -166,9 +166,18 @@ fn a_damaged_record_is_refused() {
     let mut device = Device::new();
     device.checkpoint(&[1]);
     let bytes = device.disk.values().next().unwrap();
-    let Some(Ok(Record::Actor { id, handled, faults, state })) = checkpoint::records(bytes).next() else { panic!() };
+    let Some(Ok(Record::Actor { id, handled, faults, state: checkpoint::Stored::Plain(state) })) =
+        checkpoint::records(bytes).next()
+    else {
+        panic!()
+    };
     let restores = |id, faults, state| {
-        Letters::default().restore(&Record::Actor { id, handled, faults, state }, Origin::Checkpoint).is_ok()
+        Letters::default()
+            .restore(
+                &Record::Actor { id, handled, faults, state: checkpoint::Stored::Plain(state) },
+                Origin::Checkpoint,
+            )
+            .is_ok()
     };
     assert!(restores(id, faults, state));
     assert!(!restores(id, 256, state) && !restores(id, faults, &state[..60]));

@@ -116,7 +116,11 @@ impl Producers {
     }
 
     fn try_restore(&mut self, record: &Record<'_>) -> Option<()> {
-        let Record::Actor { id: ActorId { key, .. }, handled, faults, state } = *record else { return None };
+        let Record::Actor { id: ActorId { key, .. }, handled, faults, state: checkpoint::Stored::Plain(state) } =
+            *record
+        else {
+            return None;
+        };
         let id @ (tenant, slot) = (Tenant((key.mix() >> 16) as u8), key.mix() as u16);
         let word = |index: usize| state.as_chunks().0.get(index).copied().map(u64::from_le_bytes);
         let (claim, client) = (Claim { slot, created: word(0)?, epoch: word(1)? }, word(2)?);

@@ -177,12 +177,12 @@ fn are_valid(bytes: &[u8], type_id: TypeId, may_remove: bool, shards: Option<&Sh
 /// Applies the records of a checkpoint to a test's disk, which stores each encoded by its key.
 #[cfg(test)]
 pub fn store(disk: &mut std::collections::BTreeMap<ringhold_actor::id::Key, Vec<u8>>, written: &[u8]) {
-    use ringhold_kernels::checkpoint::{Record, push_actor, records};
+    use ringhold_kernels::checkpoint::{Record, push_stored, records};
     for record in records(written) {
         match record.unwrap() {
             Record::Actor { id, handled, faults, state } => {
                 let mut bytes = Vec::new();
-                push_actor(&mut bytes, id, handled, faults, state.len()).copy_from_slice(state);
+                push_stored(&mut bytes, id, handled, faults, state);
                 disk.insert(id.key, bytes);
             }
             Record::Removed { id } => _ = disk.remove(&id.key),

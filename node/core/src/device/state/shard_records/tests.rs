@@ -45,8 +45,18 @@ fn keys_and_producers_are_stored_as_released() {
     let key = [&digest(TENANT, actor(), b"key")[..], &[2, 0, 0, 0, 0, 0, 0, 0]].concat();
     let mark = [11, 12, 9].map(u64::to_le_bytes).concat();
     let expected = [
-        Record::Actor { id: id(IDEMPOTENCY_KEYS, NOW_US), handled: message_hash(b"body"), faults: 0, state: &key },
-        Record::Actor { id: id(PRODUCERS, 2 << 16 | 5), handled: 41, faults: 0, state: &mark },
+        Record::Actor {
+            id: id(IDEMPOTENCY_KEYS, NOW_US),
+            handled: message_hash(b"body"),
+            faults: 0,
+            state: checkpoint::Stored::Plain(&key),
+        },
+        Record::Actor {
+            id: id(PRODUCERS, 2 << 16 | 5),
+            handled: 41,
+            faults: 0,
+            state: checkpoint::Stored::Plain(&mark),
+        },
     ];
     let bytes = checkpoint(&mut one_of_each(), true);
     assert_eq!(checkpoint::records(&bytes).map(Result::unwrap).collect::<Vec<_>>(), expected);

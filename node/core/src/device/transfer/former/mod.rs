@@ -16,7 +16,7 @@ use ringhold_actor::id::TypeId;
 use ringhold_actor::message::{Header, Kind, Reason, append, split_first};
 use ringhold_actor::registry::Registry;
 use ringhold_cluster::state::Member;
-use ringhold_kernels::checkpoint::{self, Kind as RecordKind, Record};
+use ringhold_kernels::checkpoint::{self, Kind as RecordKind, Record, Stored};
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_wire::labelled::{self, label};
 use ringhold_wire::wire::program::Unconverted;
@@ -98,6 +98,10 @@ impl Conversion {
         Conversion::new(layouts.into_iter(), &self.registry, self.now_us)
     }
 
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
     /// Whether anything may have to be converted.
     pub fn is_needed(&self) -> bool {
         !self.had.is_empty()
@@ -153,9 +157,18 @@ impl Conversion {
         match *record {
             Record::Actor { id, handled, faults, state } => {
                 let Some(version) = self.version(id.type_id) else { return Ok(None) };
-                let state =
-                    version.state(state).map_err(|why| self.failed(version, &format!("actor {}", id.key), why))?;
-                checkpoint::push_actor(&mut out, id, handled, faults, state.len()).copy_from_slice(&state);
+                let state = version
+                    .stored_state(state)
+                    .map_err(|why| self.failed(version, &format!("actor {}", id.key), why))?;
+                let packing = &self.registry.get(id.type_id).expect("a version belongs to a registered type").packing;
+                let mut packed = Vec::new();
+                checkpoint::push_stored(
+                    &mut out,
+                    id,
+                    handled,
+                    faults,
+                    packing.stored(Stored::Plain(&state), &mut packed),
+                );
             }
             Record::Queued { phase, header, payload } => {
                 let Some((header, payload)) = self.message(&header, payload, false)? else { return Ok(None) };

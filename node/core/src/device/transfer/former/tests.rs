@@ -105,7 +105,7 @@ fn contents(former: &Conversion, records: Vec<u8>) -> Vec<Vec<u8>> {
             Some(payload.to_vec())
         }
         Record::Node { kind, body } => Some(split_first(&body[message_at(kind)?..])?.1.to_vec()),
-        Record::Actor { state, .. } => Some(state.to_vec()),
+        Record::Actor { state: Stored::Plain(state), .. } => Some(state.to_vec()),
         _ => None,
     };
     checkpoint::records(&converted.0).filter_map(|record| content(record.unwrap())).collect()
@@ -242,7 +242,7 @@ fn every_kind_of_record_of_a_former_version_becomes_one_of_the_present() {
         .visit::<Error>("cpu0", 1, |_, record, bytes| {
             former.each(&record, bytes, |record, _| {
                 let body = match *record {
-                    Record::Actor { handled: 5, faults: 1, state, .. } => {
+                    Record::Actor { handled: 5, faults: 1, state: Stored::Plain(state), .. } => {
                         assert_eq!(state, meter::State { watts: 700 }.to_bytes());
                         seen += 1;
                         return Ok(());
