@@ -22,7 +22,7 @@ def main(ringhold, package):
         with tempfile.TemporaryDirectory() as name:
             folder, started = Path(name), time.monotonic()
             (folder / "actors.rs").write_text(translate(classes).text)
-            settings = "[actors]\nsource = 'actors.rs'\n[queues]\nslot_bytes = 4096\n"
+            settings = "[actors]\nsource = 'actors.rs'\n"
             compiles(ringhold, folder, machine(folder, 13000, package), settings)
             print(f"NVRTC has compiled the group {group} in {time.monotonic() - started:.0f} s", flush=True)
 

@@ -142,6 +142,7 @@ impl<A: Actor> Actor for Observed<A> {
     const NAME: &'static str = A::NAME;
     const MODULE: &'static str = A::MODULE;
     const UNDOES_EFFECTS: bool = A::UNDOES_EFFECTS;
+    const DEFERS: bool = A::DEFERS;
     const RECEIVERS: &'static [ringhold::rt::TypeId] = A::RECEIVERS;
     const THREADS_PER_ACTOR: u32 = A::THREADS_PER_ACTOR;
     const CUDA_TYPES: &'static str = A::CUDA_TYPES;

@@ -150,7 +150,6 @@ pub mod cart {
 """
 
 UNSORTED = '{"30": 1, "4": 2, "100": 3}'
-CONFIG = "[queues]\nslot_bytes = 1024\n"
 
 
 class Shop(Cluster):
@@ -164,7 +163,7 @@ class Shop(Cluster):
 def shared_node(pytestconfig, tmp_path_factory):
     node = Shop(pytestconfig.option.ringhold, tmp_path_factory.mktemp("shop"))
     try:
-        node.start("shop.rs", SOURCE, CONFIG)
+        node.start("shop.rs", SOURCE)
         yield node
     finally:
         for program in node.programs:
@@ -378,7 +377,7 @@ def test_a_refused_table_is_read_again(console, page, node):
 
 
 def test_the_gateway_has_the_names_and_defaults_of_a_deploy_at_once(page, own_cluster):
-    own_cluster.start("shop.rs", SOURCE, CONFIG)
+    own_cluster.start("shop.rs", SOURCE)
     own_cluster.deploy({"state.watts += 7;": "let Message::Tick { by, .. } = _message; state.watts = by;"})
     for default, field in enumerate(["amps", "ohms", "hertz"], 6):
         own_cluster.deploy(
@@ -431,7 +430,7 @@ def test_the_form_starts_with_the_defaults_and_invents_no_zero(console, page, no
 
 
 def test_the_form_of_a_python_class_has_its_types_and_defaults(console, page, own_cluster):
-    own_cluster.start("shop.rs", TRANSLATED, CONFIG)
+    own_cluster.start("shop.rs", TRANSLATED)
     console.url = own_cluster.url
     console.open("actors/cart")
     expect(region(page, "Open an actor")).to_contain_text("str, up to 64 bytes")

@@ -16,7 +16,7 @@ use crate::event;
 use crate::former::Version;
 use crate::handler::random::Dice;
 use crate::id::{ActorId, TypeId, claim_key, fnv1a, reserved};
-use crate::message::{Header, payload_bytes_max, slot_bytes_for};
+use crate::message::{Header, slot_bytes_for};
 use crate::outbox::{Outbox, RunFlags};
 use crate::plain::Plain;
 use crate::schema::Schema;
@@ -52,6 +52,8 @@ pub struct ActorType {
     pub receivers: &'static [TypeId],
     /// See [`Actor::UNDOES_EFFECTS`].
     pub undoes_effects: bool,
+    /// See [`Actor::DEFERS`].
+    pub defers: bool,
     /// See [`Actor::STACK_BYTES`].
     pub stack_bytes: usize,
     /// See [`Actor::CUDA_SPARE_BYTES`].
@@ -176,6 +178,7 @@ impl ActorType {
             event_bytes: A::EMITS.then_some(event::payload_bytes(A::Reply::SIZE, A::KEY.bytes())),
             receivers: A::RECEIVERS,
             undoes_effects: A::UNDOES_EFFECTS,
+            defers: A::DEFERS,
             stack_bytes: A::STACK_BYTES,
             cuda_spare_bytes: A::CUDA_SPARE_BYTES,
             cuda_types: A::CUDA_TYPES,
@@ -350,9 +353,11 @@ pub enum Error {
     StateTooLarge { name: String, bytes: usize },
 }
 
-/// An actor type whose messages or events are too large for a device's slots, so that none of them could be delivered.
+/// An actor type whose messages or events are too large, so that none of them could be delivered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the {what} of actor type `{name}` take {bytes} bytes, and a slot of {slot_bytes} bytes holds {room}: {remedy}", remedy = remedy(*bytes))]
+#[error(
+    "the {what} of actor type `{name}` take {bytes} bytes, and the limit is {room}: make the largest variant smaller"
+)]
 pub struct TooLarge {
     /// The type's name.
     pub name: String,
@@ -360,17 +365,8 @@ pub struct TooLarge {
     pub what: &'static str,
     /// The size of each of them.
     pub bytes: usize,
-    /// The size of a slot.
-    pub slot_bytes: u32,
-    /// The largest payload that a slot holds.
+    /// The largest payload.
     pub room: usize,
-}
-
-fn remedy(bytes: usize) -> String {
-    match slot_bytes_for(bytes) {
-        Some(enough) => format!("set queues.slot_bytes to {enough}, or make them smaller"),
-        None => "no slot is large enough, so make them smaller".into(),
-    }
 }
 
 /// The maximum size of an actor's state.
@@ -554,17 +550,32 @@ impl Registry {
         self.types.iter().map(|t| t.stack_bytes).max().unwrap_or(0)
     }
 
-    /// Checks that the messages and events of every type fit into slots of this size. The error names the largest.
-    pub fn check_slots(&self, slot_bytes: u32) -> Result<(), TooLarge> {
-        let room = payload_bytes_max(slot_bytes as usize);
+    /// Checks that no message or event exceeds a payload of `room` bytes. The error names the largest.
+    pub fn check_payloads(&self, room: usize) -> Result<(), TooLarge> {
         let messages = self.types.iter().map(|of| (of, "messages", of.message_bytes));
         let events = self.types.iter().filter_map(|of| Some((of, "events", of.event_bytes?)));
         match messages.chain(events).min_by_key(|(.., bytes)| Reverse(*bytes)) {
             Some((of, what, bytes)) if bytes > room => {
-                Err(TooLarge { name: of.schema.name.clone(), what, bytes, slot_bytes, room })
+                Err(TooLarge { name: of.schema.name.clone(), what, bytes, room })
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns the size of the slots that a ring kernel needs for these types, or `least` if that is more. Values that no slot holds
+    /// do not count.
+    pub fn slot_bytes(&self, least: u32) -> u32 {
+        let asker_bytes = if self.types.iter().any(|of| of.defers) { asker::TRAILER_BYTES } else { 0 };
+        let mut slot_bytes = least as usize;
+        for of in &self.types {
+            // During a rolling upgrade, a shard can arrive with the unsent events of a declared version.
+            let declared = of.formers.iter().filter(|former| of.event_bytes.is_some() && !former.is_direct());
+            let events = declared.map(|of| event::payload_bytes(of.schema.reply.size(), of.schema.key_type().bytes()));
+            let values = [of.message_bytes, of.reply_bytes].into_iter().flat_map(|bytes| [bytes, bytes + asker_bytes]);
+            slot_bytes =
+                values.chain(of.event_bytes).chain(events).filter_map(slot_bytes_for).fold(slot_bytes, usize::max);
+        }
+        slot_bytes as u32
     }
 
     #[doc(hidden)]

@@ -121,6 +121,11 @@ impl Module {
         self.has(|kind| matches!(kind, ExprKind::CtxEmit(_)))
     }
 
+    /// Returns whether a handler can keep or forward an ask.
+    pub fn defers(&self) -> bool {
+        self.has(|kind| matches!(kind, ExprKind::CtxAsker | ExprKind::CtxForward { .. }))
+    }
+
     /// Returns the modules whose messages it sends: indices into [`Module::foreign`], and `None` for itself.
     pub fn receivers(&self) -> Vec<Option<usize>> {
         let sends_to = |module: &Option<usize>| {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use ringhold_actor::event;
-use ringhold_actor::message::{payload_bytes_max, slot_bytes_for};
+use ringhold_actor::message::PAYLOAD_BYTES_MAX;
 use ringhold_actor::registry::{self, Error, STATE_BYTES_MAX, TYPES_MAX};
 use ringhold_actor::schema::Schema;
 use ringhold_actor::tenant::Tenant;
@@ -12,9 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::problem::Problems;
 use crate::{formers, schema};
-
-/// The largest value of `queues.slot_bytes`.
-const SLOT_BYTES_MAX: usize = 4_096;
 
 /// An actor type of a source file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,16 +53,18 @@ fn one(actor: &Module, problems: &mut Problems) -> Declared {
         let error = Error::StateTooLarge { name: name.clone(), bytes: schema.state.size() };
         problems.at(actor.structs[actor.state].ident.span(), error);
     }
-    if slot_bytes_for(schema.message.size()).is_none() {
-        let (bytes, most) = (schema.message.size(), payload_bytes_max(SLOT_BYTES_MAX));
-        let message =
-            format!("the messages take {bytes} bytes, and the limit is {most}: make the largest variant smaller");
+    let bytes = schema.message.size();
+    if bytes > PAYLOAD_BYTES_MAX {
+        let message = format!(
+            "the messages take {bytes} bytes, and the limit is {PAYLOAD_BYTES_MAX}: make the largest variant smaller"
+        );
         problems.at(actor.enums[actor.message].ident.span(), message);
     }
     let event_bytes = actor.emits().then(|| event::payload_bytes(schema.reply.size(), actor.key.bytes() as usize));
-    if let Some(bytes) = event_bytes.filter(|bytes| slot_bytes_for(*bytes).is_none()) {
-        let most = payload_bytes_max(SLOT_BYTES_MAX);
-        let message = format!("the events take {bytes} bytes, and the limit is {most}: make the largest reply smaller");
+    if let Some(bytes) = event_bytes.filter(|bytes| *bytes > PAYLOAD_BYTES_MAX) {
+        let message = format!(
+            "the events take {bytes} bytes, and the limit is {PAYLOAD_BYTES_MAX}: make the largest reply smaller"
+        );
         problems.at(actor.enums[actor.reply].ident.span(), message);
     }
     let before = problems.count();

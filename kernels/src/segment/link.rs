@@ -75,7 +75,7 @@ impl Router {
 pub enum Refused {
     /// The worker's ingress ring is full.
     Full,
-    /// The payload does not fit in a slot.
+    /// The rings cannot carry a payload of this size.
     TooLarge,
     /// The actor's shard is not on this device.
     NotHere,
@@ -210,7 +210,7 @@ impl Link {
         &self.segment
     }
 
-    /// Returns whether the payload fits in the rings' slots.
+    /// Returns whether the rings can carry the payload.
     #[inline]
     pub fn holds(&self, payload: &[u8]) -> bool {
         payload.len() <= self.payload_bytes_max
@@ -325,8 +325,7 @@ impl Link {
         let ring = &self.ingress[ring_pair];
         let last = last.min(ring.pushed()).min(ring.capacity());
         for back in (1..=last).step_by(last.div_ceil(most).max(1) as usize) {
-            // SAFETY: the slot holds a complete message. Its writer is the caller, which does not write meanwhile.
-            ring.recall(back, |at| f(unsafe { at.as_ref() }));
+            ring.recall(back, &mut f);
         }
     }
 

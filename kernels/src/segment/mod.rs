@@ -21,6 +21,7 @@
 //! | then, 4096-aligned | ingress rings, one per ring pair, then egress rings, one per ring pair |
 //! | then, 4096-aligned | for each ring pair [`StagingWords`], then for each ring pair a staging ring up and one down |
 //! | then | for each worker, the [size of the blocks](Segment::block_bytes) of each actor type |
+//! | then, 4096-aligned | on a CPU, for each ring pair the ingress and the egress ring's bytes for long messages: see `long.rs` |
 //!
 //! A *ring pair* is an ingress ring and an egress ring. On a CPU, each worker has its own ring pair. A GPU's many workers share a
 //! few: a worker's ring pair is its number modulo the number of ring pairs.
@@ -28,6 +29,7 @@
 pub mod bell;
 pub(crate) mod flit;
 pub mod link;
+mod long;
 pub mod ring;
 mod rings;
 pub mod staging;
@@ -44,7 +46,7 @@ use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 
 use ringhold_actor::clock::MonotonicClock;
 use ringhold_actor::id::TypeId;
-use ringhold_actor::message::payload_bytes_max;
+use ringhold_actor::message::{PAYLOAD_BYTES_MAX, payload_bytes_max};
 use ringhold_actor::outbox::{Owner, Owners, SHARDS};
 use ringhold_actor::registry::TYPES_MAX;
 use ringhold_actor::tenant::{TENANTS_MAX, Tenant};
@@ -94,7 +96,7 @@ pub struct Shape {
     pub framing: u32,
     /// Actor types in the registry.
     pub types: u32,
-    /// A power of two from 64 to 4096.
+    /// A power of two from 64 to 4096. On a CPU, longer messages lie beside their slots.
     pub slot_bytes: u32,
     /// A power of two, at most [`RING_SLOTS_MAX`]; the same for `egress_slots` and `inbox_slots`.
     pub ingress_slots: u32,
@@ -165,7 +167,7 @@ pub enum Error {
 impl Shape {
     /// Returns the largest payload that a message may have here.
     pub fn payload_bytes_max(&self) -> usize {
-        payload_bytes_max(self.slot_bytes as usize)
+        if self.is_ring_kernel() { payload_bytes_max(self.slot_bytes as usize) } else { PAYLOAD_BYTES_MAX }
     }
 
     /// Checks that all dimensions are within their limits.
@@ -288,9 +290,14 @@ impl Shape {
         first + worker * (self.types as usize * size_of::<AtomicU64>()).next_multiple_of(128)
     }
 
+    fn long_offset(&self, ring: usize) -> usize {
+        let rings = if self.is_ring_kernel() { 0 } else { ring };
+        self.block_bytes_offset(self.workers as usize).next_multiple_of(PAGE) + rings * long::RING_BYTES
+    }
+
     /// Returns the size of the whole segment.
     pub fn bytes(&self) -> usize {
-        self.block_bytes_offset(self.workers as usize).next_multiple_of(PAGE)
+        self.long_offset(2 * self.ring_pairs())
     }
 }
 
@@ -573,21 +580,27 @@ impl Segment {
     /// Returns a ring pair's ring from node to device.
     pub fn ingress(self: &Arc<Segment>, ring_pair: usize) -> SegmentRing {
         let consumed = NonNull::from(&self.worker(ring_pair).ingress.0.consumed);
-        self.ring(self.shape.ingress_offset(ring_pair), self.shape.ingress_slots, consumed)
+        self.ring(self.shape.ingress_offset(ring_pair), self.shape.ingress_slots, consumed, 2 * ring_pair)
     }
 
     /// Returns a ring pair's ring from device to node.
     pub fn egress(self: &Arc<Segment>, ring_pair: usize) -> SegmentRing {
         let consumed = NonNull::from(&self.worker(ring_pair).egress_consumed.0);
-        self.ring(self.shape.egress_offset(ring_pair), self.shape.egress_slots, consumed)
+        self.ring(self.shape.egress_offset(ring_pair), self.shape.egress_slots, consumed, 2 * ring_pair + 1)
     }
 
-    fn ring(self: &Arc<Segment>, offset: usize, slots: u32, consumed: NonNull<AtomicU64>) -> SegmentRing {
-        // SAFETY: the shape was checked against the mapping's length, so the ring's slots lie inside it.
-        let base = unsafe { self.base.add(offset) };
+    fn ring(
+        self: &Arc<Segment>,
+        offset: usize,
+        slots: u32,
+        consumed: NonNull<AtomicU64>,
+        number: usize,
+    ) -> SegmentRing {
+        // SAFETY: the shape was checked against the mapping's length, so the ring's slots and bytes lie inside it.
+        let (base, long) = unsafe { (self.base.add(offset), self.base.add(self.shape.long_offset(number))) };
         let slots = Slots { base, capacity: slots as u64, slot_bytes: self.shape.slot_bytes as usize };
         let flits = self.shape.is_ring_kernel();
-        SegmentRing { slots, consumed, flits, _segment: self.clone() }
+        SegmentRing { slots, consumed, flits, long, occupied: None, _segment: self.clone() }
     }
 
     /// Returns the counters of a ring pair's staging rings.

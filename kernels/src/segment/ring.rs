@@ -41,6 +41,31 @@ pub trait Memory {
         publish(self, index, header, payload);
     }
 
+    /// Like [`Memory::publish`], for a ring's only writer. Returns false if a long message finds no room beside its slot.
+    #[inline(always)]
+    fn try_publish(&mut self, index: u64, header: &Header, payload: &[u8]) -> bool
+    where
+        Self: Sized,
+    {
+        self.publish(index, header, payload);
+        true
+    }
+
+    /// Like [`Memory::with`], but does not follow a long message to the place of its payload.
+    #[inline(always)]
+    fn with_slot<R>(&self, slot: u64, f: impl FnOnce(NonNull<Header>) -> R) -> R {
+        self.with(slot, f)
+    }
+
+    /// Returns whether any message has needed memory beside its slot that its reader must [release](Memory::release).
+    #[inline(always)]
+    fn needs_release(&self) -> bool {
+        false
+    }
+
+    /// Frees the memory beside a consumed slot.
+    fn release(&self, _slot: u64) {}
+
     /// Returns whether message `index` has been published.
     #[inline(always)]
     fn present(&self, index: u64) -> bool
@@ -61,8 +86,8 @@ pub(crate) fn lap_of(index: u64, capacity: u64) -> u32 {
 #[inline(always)]
 pub(crate) fn publish(memory: &impl Memory, index: u64, header: &Header, payload: &[u8]) {
     let slot = index & (memory.capacity() - 1);
-    memory.with(slot, |at| {
-        // SAFETY: the caller owns the slot until its lap is stored, and slots are larger than any message. The lap word is
+    memory.with_slot(slot, |at| {
+        // SAFETY: the caller owns the slot until its lap is stored, and has checked that the payload fits. The lap word is
         // skipped here: the atomic store below writes it. The header is copied in the same pieces in which headers are copied and
         // stamped elsewhere, because a load that spans two stores has to wait until both are in the cache.
         unsafe {
@@ -124,10 +149,9 @@ impl<M: Memory> Producer<M> {
     #[inline(always)]
     #[must_use]
     pub fn push(&mut self, header: &Header, payload: &[u8]) -> bool {
-        if self.room(1) == 0 {
+        if self.room(1) == 0 || !self.memory.try_publish(self.tail, header, payload) {
             return false;
         }
-        self.memory.publish(self.tail, header, payload);
         self.tail += 1;
         true
     }
@@ -140,11 +164,12 @@ impl<M: Memory> Producer<M> {
         }
     }
 
-    /// Calls `f` on the message `back` places before the next one to be pushed. Its slot still holds it, even if it has been
-    /// taken. `back` must not exceed the number of messages pushed or the number of slots.
-    pub fn recall<R>(&self, back: u64, f: impl FnOnce(NonNull<Header>) -> R) -> R {
+    /// Calls `f` on the header of the message `back` places before the next one to be pushed. Its slot still holds that, even if it
+    /// has been taken. `back` must not exceed the number of messages pushed or the number of slots.
+    pub fn recall<R>(&self, back: u64, f: impl FnOnce(&Header) -> R) -> R {
         debug_assert!((1..=self.memory.capacity().min(self.tail)).contains(&back));
-        self.memory.with((self.tail - back) & (self.memory.capacity() - 1), f)
+        // SAFETY: the slot holds a header. Its writer is the caller, which does not write meanwhile.
+        self.memory.with_slot((self.tail - back) & (self.memory.capacity() - 1), |at| f(unsafe { at.as_ref() }))
     }
 
     /// Returns how many messages were pushed since the ring's beginning.
@@ -327,6 +352,12 @@ impl<M: Memory, P: std::ops::Deref<Target = Inbox<M>>> InboxEnd<M, P> {
     #[inline(always)]
     pub fn give_credits(&mut self) {
         if self.owed > 0 {
+            let memory = &self.inbox.memory;
+            if memory.needs_release() {
+                for index in self.head - self.owed as u64..self.head {
+                    memory.release(index & (memory.capacity() - 1));
+                }
+            }
             // Pairs with the acquire in `Inbox::take_credits`.
             self.inbox.credits.0.fetch_add(self.owed, Ordering::Release);
             self.owed = 0;

@@ -1,13 +1,15 @@
 //! Rings of messages: in a segment, and in a process's own memory.
 
-use std::ptr::NonNull;
+use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
+use std::ptr::{NonNull, with_exposed_provenance_mut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-use ringhold_actor::message::Header;
+use ringhold_actor::message::{HEADER_BYTES, Header};
 
 use super::Segment;
 use crate::segment::flit;
+use crate::segment::long::{self, Occupied};
 use crate::segment::ring::{Line, Memory, lap_of, present, publish};
 
 /// Raw slots in memory.
@@ -30,6 +32,20 @@ impl Slots {
         // SAFETY: a slot starts with its lap word, which both sides touch only as an atomic.
         unsafe { self.at(slot).cast().as_ref() }
     }
+
+    /// Returns whether a payload exceeds a slot without flits.
+    #[inline(always)]
+    fn is_long(&self, payload_bytes: usize) -> bool {
+        HEADER_BYTES + payload_bytes > self.slot_bytes
+    }
+
+    /// Returns the place of the message in a slot that the caller has exclusive access to, if the message is long.
+    #[inline(always)]
+    fn long_place(&self, slot: u64) -> Option<usize> {
+        let at = self.at(slot).cast::<Header>();
+        // SAFETY: a slot is initialised, and has room for a header and a place.
+        unsafe { self.is_long((*at.as_ptr()).len.into()).then(|| long::place_in(at).read()) }
+    }
 }
 
 /// A ring in a segment.
@@ -37,6 +53,10 @@ pub struct SegmentRing {
     pub(super) slots: Slots,
     pub(super) consumed: NonNull<AtomicU64>,
     pub(super) flits: bool,
+    /// The ring of bytes for [long] messages. A ring with flits has none.
+    pub(super) long: NonNull<u8>,
+    /// Exists once this end has written a long message.
+    pub(super) occupied: Option<Occupied>,
     pub(super) _segment: Arc<Segment>,
 }
 
@@ -44,6 +64,33 @@ pub struct SegmentRing {
 unsafe impl Send for SegmentRing {}
 // SAFETY: as above.
 unsafe impl Sync for SegmentRing {}
+
+impl SegmentRing {
+    #[inline(never)]
+    fn publish_long(&mut self, index: u64, header: &Header, payload: &[u8]) -> bool {
+        // Pairs with the release store in `Consumer::publish`: its reads of the bytes are done.
+        let consumed = self.consumed().load(Ordering::Acquire);
+        let slots = &self.slots;
+        let occupied = self.occupied.get_or_insert_with(|| {
+            // An earlier writer may have left messages.
+            let mut occupied = Occupied::default();
+            for number in consumed..index {
+                let slot = number & (slots.capacity - 1);
+                if let Some(offset) = slots.long_place(slot) {
+                    // SAFETY: the slot holds a header, which no reader changes.
+                    occupied.push(number, offset..offset + long::room(unsafe { slots.at(slot).cast().as_ref() }));
+                }
+            }
+            occupied
+        });
+        let Some(offset) = occupied.find(consumed, long::room(header)) else { return false };
+        occupied.push(index, offset..offset + long::room(header));
+        // SAFETY: these bytes lie within the ring, and no unconsumed message has them.
+        unsafe { long::write(self.long.add(offset).cast(), header, payload) };
+        publish(self, index, header, &offset.to_ne_bytes());
+        true
+    }
+}
 
 impl Memory for SegmentRing {
     #[inline(always)]
@@ -64,6 +111,26 @@ impl Memory for SegmentRing {
 
     #[inline(always)]
     fn with<R>(&self, slot: u64, f: impl FnOnce(NonNull<Header>) -> R) -> R {
+        if !self.flits
+            && let Some(offset) = self.slots.long_place(slot)
+        {
+            // SAFETY: the remainder lies within the ring of bytes.
+            return f(unsafe { self.long.add(offset % long::RING_BYTES) }.cast());
+        }
+        self.with_slot(slot, f)
+    }
+
+    #[inline(always)]
+    fn try_publish(&mut self, index: u64, header: &Header, payload: &[u8]) -> bool {
+        if !self.flits && self.slots.is_long(payload.len()) {
+            return self.publish_long(index, header, payload);
+        }
+        self.publish(index, header, payload);
+        true
+    }
+
+    #[inline(always)]
+    fn with_slot<R>(&self, slot: u64, f: impl FnOnce(NonNull<Header>) -> R) -> R {
         if self.flits {
             // SAFETY: the caller has found the message present, and its writer does not touch it until it is consumed.
             return unsafe { flit::with(self.slots.at(slot), f) };
@@ -96,6 +163,8 @@ impl Memory for SegmentRing {
 pub struct LocalRing {
     slots: Slots,
     consumed: AtomicU64,
+    /// Whether any [long] message has been written. The slot of one owns its allocation, until that is released.
+    has_long: AtomicBool,
     _memory: Vec<Line<[u64; 16]>>,
 }
 
@@ -112,7 +181,35 @@ impl LocalRing {
         memory.resize_with(bytes.div_ceil(128), Line::default);
         let base = NonNull::new(memory.as_mut_ptr().cast()).expect("a vector's pointer is not null");
         let slots = Slots { base, capacity: slots as u64, slot_bytes: slot_bytes as usize };
-        LocalRing { slots, consumed: AtomicU64::new(0), _memory: memory }
+        LocalRing { slots, consumed: AtomicU64::new(0), has_long: AtomicBool::new(false), _memory: memory }
+    }
+
+    #[inline(never)]
+    fn publish_long(&self, index: u64, header: &Header, payload: &[u8]) {
+        // Relaxed: a reader that sees the message's lap also sees the flag.
+        if !self.has_long.load(Ordering::Relaxed) {
+            self.has_long.store(true, Ordering::Relaxed);
+        }
+        let layout = layout_of(header);
+        // SAFETY: the layout is not empty, and has room for the message.
+        let whole = unsafe {
+            let whole = NonNull::new(alloc(layout)).unwrap_or_else(|| handle_alloc_error(layout)).cast();
+            long::write(whole, header, payload);
+            whole
+        };
+        publish(self, index, header, &whole.expose_provenance().get().to_ne_bytes());
+    }
+}
+
+fn layout_of(header: &Header) -> Layout {
+    Layout::from_size_align(long::room(header), align_of::<Header>()).expect("a message is small")
+}
+
+impl Drop for LocalRing {
+    fn drop(&mut self) {
+        for slot in (0..self.capacity()).take_while(|_| self.needs_release()) {
+            self.release(slot);
+        }
     }
 }
 
@@ -134,6 +231,35 @@ impl Memory for LocalRing {
 
     #[inline(always)]
     fn with<R>(&self, slot: u64, f: impl FnOnce(NonNull<Header>) -> R) -> R {
+        let whole = self.slots.long_place(slot).and_then(|address| NonNull::new(with_exposed_provenance_mut(address)));
+        f(whole.unwrap_or(self.slots.at(slot).cast()))
+    }
+
+    #[inline(always)]
+    fn with_slot<R>(&self, slot: u64, f: impl FnOnce(NonNull<Header>) -> R) -> R {
         f(self.slots.at(slot).cast())
+    }
+
+    #[inline(always)]
+    fn publish(&self, index: u64, header: &Header, payload: &[u8]) {
+        if self.slots.is_long(payload.len()) {
+            return self.publish_long(index, header, payload);
+        }
+        publish(self, index, header, payload);
+    }
+
+    #[inline(always)]
+    fn needs_release(&self) -> bool {
+        self.has_long.load(Ordering::Relaxed)
+    }
+
+    fn release(&self, slot: u64) {
+        let Some(address @ 1..) = self.slots.long_place(slot) else { return };
+        let at = self.slots.at(slot).cast::<Header>();
+        // SAFETY: the caller has exclusive access to the slot, which owns the allocation until its place is zero.
+        unsafe {
+            dealloc(with_exposed_provenance_mut(address), layout_of(at.as_ref()));
+            long::place_in(at).write(0);
+        }
     }
 }

@@ -1,6 +1,6 @@
-//! A message that is too large for a slot becomes a dead letter or an error, whatever its destination. It blocks no
-//! other message.
+//! A message that is too large becomes a dead letter or an error, whatever its destination. It blocks no other message.
 
+use ringhold_actor::message::PAYLOAD_BYTES_MAX;
 use ringhold_actor::outbox::AWAY;
 
 use super::*;
@@ -56,7 +56,7 @@ pub mod sender {
     }
 }
 
-/// Produces messages that are too large for a slot.
+/// Its replies are too large.
 #[ringhold::actor]
 pub mod loud {
     pub struct State {
@@ -68,19 +68,19 @@ pub mod loud {
     }
 
     pub enum Reply {
-        Much { values: [u64; 64] },
+        Much { values: [u64; 380] },
     }
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
             Message::Say => state.asked += 1,
         }
-        ctx.reply(Reply::Much { values: [state.asked; 64] });
+        ctx.reply(Reply::Much { values: [state.asked; 380] });
     }
 }
 
 #[test]
-fn a_message_larger_than_a_slot_is_a_dead_letter_wherever_it_was_to_go() {
+fn a_message_that_is_too_large_is_a_dead_letter_wherever_it_was_to_go() {
     let mut registry = Registry::new();
     registry.register::<sender::Actor>().unwrap();
     // To the sender's worker, to another one, and to another device.
@@ -108,7 +108,7 @@ fn a_message_larger_than_a_slot_is_a_dead_letter_wherever_it_was_to_go() {
 
 #[test]
 #[ignore = "slow"]
-fn who_asks_for_more_than_a_slot_takes_is_told_so() {
+fn an_ask_whose_reply_is_too_large_fails() {
     for engine in [Engine::Cpu, Engine::Emulated(32)] {
         let mut registry = Registry::new();
         registry.register::<loud::Actor>().unwrap();
@@ -122,19 +122,38 @@ fn who_asks_for_more_than_a_slot_takes_is_told_so() {
 }
 
 #[test]
-fn types_whose_messages_fit_no_slot_are_named_with_the_slots_that_would_do() {
+fn a_type_whose_messages_are_too_large_is_named() {
     let mut registry = Registry::new();
     registry.register::<sender::Actor>().unwrap();
     registry.register::<loud::Actor>().unwrap();
-    assert_eq!(registry.check_slots(128), Ok(()), "a reply that does not fit is its asker's error");
-    let refused = registry.check_slots(64).unwrap_err().to_string();
-    assert_eq!(
-        refused,
-        "the messages of actor type `sender` take 24 bytes, and a slot of 64 bytes holds 12: set queues.slot_bytes to 128, or \
-         make them smaller"
-    );
+    assert_eq!(registry.check_payloads(PAYLOAD_BYTES_MAX), Ok(()), "a reply that is too large is its asker's error");
     registry.register::<absent::Actor>().unwrap();
-    assert!(
-        registry.check_slots(4096).unwrap_err().to_string().ends_with("no slot is large enough, so make them smaller")
+    assert_eq!(
+        registry.check_payloads(PAYLOAD_BYTES_MAX).unwrap_err().to_string(),
+        "the messages of actor type `absent` take 4808 bytes, and the limit is 3036: make the largest variant smaller"
     );
+}
+
+/// Its messages fill a slot of 128 bytes, until an asker is added.
+#[ringhold::actor]
+pub mod forwarder {
+    pub struct State {}
+
+    pub enum Message {
+        Pass { values: [u32; 14] },
+    }
+
+    pub fn handle(_state: &mut State, message: Message, ctx: &mut Context) {
+        ctx.forward(id(1), message);
+    }
+}
+
+#[test]
+fn the_slots_of_a_ring_kernel_follow_from_its_types() {
+    let mut registry = Registry::new();
+    registry.register::<sender::Actor>().unwrap();
+    registry.register::<loud::Actor>().unwrap();
+    assert_eq!([64, 128, 512].map(|least| registry.slot_bytes(least)), [128, 128, 512]);
+    registry.register::<forwarder::Actor>().unwrap();
+    assert_eq!((forwarder::Message::SIZE, registry.slot_bytes(128)), (60, 256));
 }

@@ -34,8 +34,7 @@ def main(arguments: list[str], file_at: int, connection: list[str], edits: Edits
         implied += [f"--rename={path}={name}" for path, name in translation.implied.rename.items()]
         with tempfile.TemporaryDirectory(prefix="ringhold-") as folder:
             translated = Path(folder, file.with_suffix(".rs").name)
-            if slot_bytes := _source_file.write(translation, translated, binary):
-                print(f"note: the messages and replies need `queues.slot_bytes = {slot_bytes}`", file=sys.stderr)
+            _source_file.write(translation, translated, binary)
             translated.write_text(_with_python(translation.text, file), "utf-8")
             arguments = [*arguments[:file_at], str(translated), *arguments[file_at + 1 :]]
             return subprocess.run([binary, "deploy", *implied, *arguments], check=False).returncode

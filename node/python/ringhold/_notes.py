@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from ._schema import capacities
 from ._schema import types as t
-from ._schema.classes import ActorClass, Signature
+from ._schema.classes import ActorClass
 
 
-def default_capacities(cls: type, actor: ActorClass, state_bytes: int, slot_bytes: int | None) -> str | None:
-    """Returns `None` if the class declares all its sizes. `slot_bytes` is given if it is not the default."""
+def default_capacities(cls: type, actor: ActorClass, state_bytes: int) -> str | None:
+    """Returns `None` if the class declares all its sizes."""
     signatures = {name: each.signature for name, each in actor.messages.items()}
     carried = {name: [*dict(each.parameters).values(), each.result] for name, each in signatures.items()}
     attributes = [f"  `{name}`: {_sizes(of)}" for name, of in actor.state if _sizes(of)]
@@ -16,15 +15,7 @@ def default_capacities(cls: type, actor: ActorClass, state_bytes: int, slot_byte
         return None
     size = f", and each actor takes up to {state_bytes:,} bytes" if attributes else " in its messages"
     lines = [f"`{cls.__name__}` has default capacities{size}:", *attributes]
-    if slot_bytes:
-        largest = max(signatures, key=lambda name: _carried_bytes(signatures[name]))
-        lines.append(f"  `{largest}` needs slots of {slot_bytes:,} bytes, which all messages of the cluster then take")
     return "\n".join(lines)
-
-
-def _carried_bytes(signature: Signature) -> int:
-    message = t.Tuple((t.BOOL, *dict(signature.parameters).values()))
-    return max(capacities.layout(of)[0] for of in (message, signature.result))
 
 
 def _sizes(of: t.Type) -> str:

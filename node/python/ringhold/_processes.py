@@ -17,7 +17,7 @@ from typing import Any
 
 from . import _backends, _binary, _connect, _exit, _native, _source_file
 from ._schema.classes import is_actor_class, type_name
-from ._translate import HEADER, Translation, layouts_file, translate
+from ._translate import Translation, layouts_file, translate
 from .errors import Error
 
 ActorTypes = str | os.PathLike[str] | type | Iterable[type]
@@ -142,7 +142,6 @@ class Processes:
         """The classes that the nodes have started with."""
         self.pending: Path | list[type] | None = None
         """The actor types to deploy, because the nodes have started with the program of their data directory."""
-        self._has_fixed_slots = "slot_bytes" in self.sections.get("queues", {})
         source = None if actors is None else _source(actors, self.sections)
         self._timeout, self._deadline = timeout, time.monotonic() + timeout
         self._folder = Path(tempfile.mkdtemp(prefix="ringhold-"))
@@ -225,8 +224,8 @@ class Processes:
             time.sleep(_POLL_S)
 
     def prepare_deploy(self, translation: Translation) -> None:
-        """Checks a translation, and gives the nodes large enough slots for it."""
-        self._grow_slots(_source_file.write(translation, self._folder / "next.rs", self.binary))
+        """Checks a translation, and writes the configuration that the nodes read for a deploy."""
+        _source_file.write(translation, self._folder / "next.rs", self.binary)
         for node in self.nodes:
             self._configure(node.name)
 
@@ -239,20 +238,10 @@ class Processes:
         if value is not None:
             self.sections = {**self.sections, section: {**self.sections.get(section, {}), key: value}}
 
-    def _grow_slots(self, slot_bytes: int | None) -> None:
-        if slot_bytes and not self._has_fixed_slots:
-            self._set("queues", "slot_bytes", max(slot_bytes, self.sections.get("queues", {}).get("slot_bytes", 0)))
-
     def _stored_program(self) -> Any:
-        """Returns the revisions in the data directory if a node runs one, and makes the slots large enough for it."""
+        """Returns the revisions in the data directory if a node runs one."""
         program = self._command("program", "--local") if self.data_dir.exists() else {}
-        if program.get("current") is None:
-            return None
-        text = self._command("program", "source", "--local").get("source", "")
-        if text.startswith(HEADER):
-            (stored := self._folder / "stored.rs").write_text(text, "utf-8")
-            self._grow_slots(_source_file.slot_bytes_of(stored, self.binary))
-        return program
+        return None if program.get("current") is None else program
 
     def _start_stored(self, count: int, program: Any, source: Path | list[type]) -> None:
         """Starts the stored program, with a configuration that does not name the classes which it lacks."""
@@ -274,7 +263,7 @@ class Processes:
     def _start_classes(self, count: int, classes: list[type]) -> None:
         imported = layouts_file.read(self.data_dir)
         self.translation = translate(classes, imported=imported)
-        self._grow_slots(_source_file.write(self.translation, path := self._folder / "actors.rs", self.binary))
+        _source_file.write(self.translation, path := self._folder / "actors.rs", self.binary)
         self._set("actors", "source", path)
         self._start(count)
         if imported:

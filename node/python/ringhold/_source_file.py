@@ -20,15 +20,14 @@ from ._schema.source import Location, TooLarge, find_member
 from ._translate import HEADER, SOURCE_BYTES_MAX, Translation, translate
 from .errors import Error, SourceError
 
-_DEFAULT_SLOT_BYTES = 128
-# The largest payload of each size of slot, and the bytes of it that an asker takes: see docs/limits.md.
-_PAYLOADS = {128: 60, 256: 156, 512: 348, 1024: 732, 2048: 1500, 4096: 3036}
+# The largest payload, and the bytes of it that an asker takes: see docs/limits.md.
+_PAYLOAD_BYTES_MAX = 3036
 _ASKER_BYTES = 12
 _noted: set[str] = set()
 
 
-def write(translation: Translation, path: Path, binary: Path) -> int | None:
-    """Writes and checks the file. Returns the `queues.slot_bytes` if it needs more than the default."""
+def write(translation: Translation, path: Path, binary: Path) -> None:
+    """Writes and checks the file."""
     if (size := len(translation.text.encode())) > SOURCE_BYTES_MAX:
         raise TooLarge(
             f"the classes become {size:,} bytes of Rust, but the limit is {SOURCE_BYTES_MAX:,}: deploy fewer, or "
@@ -43,9 +42,8 @@ def write(translation: Translation, path: Path, binary: Path) -> int | None:
         error = location.error(text) if location else SourceError(text)
         error.code = failure.get("code", error.code)
         raise error
-    slot_bytes = _slot_bytes(result["actors"], translation.defers)
+    _check_sizes(result["actors"], translation.defers)
     _note_defaults(translation, result["actors"])
-    return slot_bytes
 
 
 def _longest_line(translation: Translation) -> Location | None:
@@ -61,19 +59,10 @@ def _note_defaults(translation: Translation, checked: list[Any]) -> None:
     """Prints the capacities that the classes have not declared, once for each process."""
     for cls, actor in translation.actors.items():
         [sizes] = [each for each in checked if each["name"] == type_name(cls)]
-        note = default_capacities(cls, actor, sizes["state_bytes"], _slot_bytes([sizes], translation.defers))
+        note = default_capacities(cls, actor, sizes["state_bytes"])
         if note and note not in _noted:
             _noted.add(note)
             print(note, file=sys.stderr)
-
-
-def slot_bytes_of(path: Path, binary: Path) -> int | None:
-    """Returns `queues.slot_bytes` that suffice for an earlier translation, if the default may not."""
-    actors = _check(path, binary).get("actors")
-    try:
-        return _slot_bytes(actors, True) if actors else None
-    except SourceError:
-        return max(_PAYLOADS)
 
 
 def read(path: Path) -> str:
@@ -107,18 +96,15 @@ def _check(path: Path, binary: Path) -> Any:
         raise Error(f"cannot check the translation with `{binary}`: {done.stderr.decode(errors='replace')}") from None
 
 
-def _slot_bytes(actors: list[Any], defers: bool) -> int | None:
+def _check_sizes(actors: list[Any], defers: bool) -> None:
+    """Refuses large replies, and messages without room for an asker. The checker accepts both."""
     sizes = [(each[f"{part}_bytes"], part, each["name"]) for each in actors for part in ("message", "reply")]
     size, part, name = max(sizes)
-    # The size of an event includes its key and its trailer. The checker has refused events that no slot holds.
-    needed = max(size + _ASKER_BYTES * defers, *(each.get("event_bytes") or 0 for each in actors))
-    for slot_bytes, payload in _PAYLOADS.items():
-        if needed <= payload:
-            return slot_bytes if slot_bytes > _DEFAULT_SLOT_BYTES else None
-    raise SourceError(
-        f"a {part} of `{name}` has {size:,} bytes, which no message can hold: "
-        "send less, or let clients read the attribute"
-    )
+    if size + _ASKER_BYTES * defers > _PAYLOAD_BYTES_MAX:
+        raise SourceError(
+            f"a {part} of `{name}` has {size:,} bytes, which no message can hold: "
+            "send less, or let clients read the attribute"
+        )
 
 
 def main(argv: Sequence[str]) -> int:
@@ -127,16 +113,14 @@ def main(argv: Sequence[str]) -> int:
     output = arguments.output or arguments.file.with_suffix(".rs")
     try:
         translation = translate(classes_of(arguments.file))
-        slot_bytes = _replace(output, translation)
+        _replace(output, translation)
     except (Error, OSError) as error:
         return report(error, arguments.json)
     names = sorted(map(type_name, translation.sites))
     if arguments.json:
-        print(json.dumps({"file": str(output), "actors": names, "slot_bytes": slot_bytes or _DEFAULT_SLOT_BYTES}))
+        print(json.dumps({"file": str(output), "actors": names}))
     else:
         print(f"wrote {output}, with the actor types {', '.join(names)}")
-        if slot_bytes:
-            print(f"Its messages and replies need `queues.slot_bytes = {slot_bytes}`")
     return 0
 
 
@@ -184,16 +168,15 @@ def _has_messages(cls: type) -> bool:
     return any(inspect.isfunction(member) and not name.startswith("_") for name, member in own_members(cls).items())
 
 
-def _replace(output: Path, translation: Translation) -> int | None:
+def _replace(output: Path, translation: Translation) -> None:
     """Replaces only an earlier translation, and only with a valid one."""
     if output.exists() and not (output.is_file() and output.read_bytes().startswith(HEADER.encode())):
         raise Error(f"cannot write {output}: it exists, and is no translation. Choose another name with --output")
     draft = output.with_name(f".{output.name}.{os.getpid()}")
     try:
-        slot_bytes = write(translation, draft, _binary.find())
+        write(translation, draft, _binary.find())
         draft.replace(output)
     except OSError as error:
         raise Error(f"cannot write {output}: {error.strerror}") from None
     finally:
         draft.unlink(missing_ok=True)
-    return slot_bytes

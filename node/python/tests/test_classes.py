@@ -264,11 +264,11 @@ def translate(*arguments):
 def test_a_translated_file_runs_without_python(tmp_path):
     file = tmp_path / "bank.rs"
     result = json.loads(translate(BANK, "-o", file, "--json").stdout)
-    assert result == {"file": str(file), "actors": ["account"], "slot_bytes": 256}
+    assert result == {"file": str(file), "actors": ["account"]}
     # The tests of the Rust client compile this copy.
     assert file.read_text() == (ROOT / "node/tests/processes/cli/bank.rs").read_text()
     bank = runpy.run_path(str(BANK))
-    with ringhold.start(actors=file, config={"queues": {"slot_bytes": 256}}, timeout=120) as cluster:
+    with ringhold.start(actors=file, timeout=120) as cluster:
         ada = cluster.actors(bank["Account"])["ada"]
         assert ada.deposit(5) == 5 and dataclasses.astuple(ada.pay("bob", 8)) == (3,)
         with pytest.raises(ringhold.Fault, match="AssertionError: a deposit is positive"):

@@ -175,8 +175,7 @@ def test_a_class_of_release_0_3_keeps_its_actors_clients_and_exports(load, tmp_p
         assert (till.summary(), till.label, till.limit) == ({"limit": 500, "open": True}, "a", 500)
 
     module = load(TILL)
-    options = {"config": {"queues": {"slot_bytes": 1024}}, "timeout": 120}
-    with ringhold.start(actors=STORED, **options) as cluster:
+    with ringhold.start(actors=STORED, timeout=120) as cluster:
         connected = ringhold.connect(cluster.address, data_dir=cluster.data_dir, timeout=120)
         with connected:
             check(connected.actors(module.Till)[1])

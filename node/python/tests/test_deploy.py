@@ -434,17 +434,15 @@ def test_classes_replace_only_samples_without_actors(load):
 
 
 def test_deploy_needs_checkpoints_and_the_configuration_must_fit(load):
-    counter, second = load(COUNTER.format(1)).Counter, load(SECOND).Account
+    counter = load(COUNTER.format(1)).Counter
     with ringhold.start(config={"checkpoints": {"enabled": "off"}}) as cluster:
         with pytest.raises(ringhold.Error, match="makes no checkpoints"):
             cluster.deploy(counter)
-    config = {"queues": {"slot_bytes": 128}, "limits": {"memory_bytes": 2**30}}
+    config = {"limits": {"memory_bytes": 2**30}}
     with ringhold.start(actors=counter, config=config, timeout=120) as cluster:
         cluster.actors(counter).tell_many(range(100), "add", n=0)
         with pytest.raises(ringhold.Overloaded, match="would take 762 MiB"):
             cluster.deploy(load(COUNTER.format(1) + "    large: Annotated[list[int], 1_000_000]").Counter)
-        with pytest.raises(ringhold.Error, match="slot_bytes"):
-            cluster.deploy(second)
         assert cluster.actors(counter)[1].add(1) == 1
 
 

@@ -72,7 +72,7 @@ def test_a_test_cluster_faults_on_an_event_that_a_node_could_not_store(load):
     assert not planes.emitted
 
 
-def test_a_node_emits_as_many_events_and_gets_slots_for_their_keys(load):
+def test_a_node_emits_as_many_events(load):
     module = load(PLANE)
     with ringhold.start(actors=module.Plane, timeout=120) as cluster:
         planes = cluster.actors(module.Plane)
@@ -80,15 +80,12 @@ def test_a_node_emits_as_many_events_and_gets_slots_for_their_keys(load):
         cluster.events(module.Plane, consumer="pager").close()
         assert until(lambda: (count := cluster.admin.consumers()[0]["unacknowledged"]) >= 5 and count) == 5
         assert list(planes.ask_many(["N1", "N3"], "departed", delay=0, seats=1)) == [3, 1]
-    # The messages and replies alone would fit.
-    with pytest.raises(ringhold.Error, match=r"the events of actor type `plane` take \d+ bytes.*slot_bytes to 256"):
-        ringhold.start(actors=module.Plane, config={"queues": {"slot_bytes": 128}}, timeout=120)
 
 
 def test_a_deploy_adds_and_removes_events_and_clients_of_both_classes_continue(load):
     silent = load(re.sub(r"self\.emit\(.*", "pass", PLANE)).Plane
     emitting = load(PLANE).Plane
-    with ringhold.start(actors=silent, config={"queues": {"slot_bytes": 256}}, timeout=120) as cluster:
+    with ringhold.start(actors=silent, timeout=120) as cluster:
         assert cluster.actors(silent)["N1"].departed(130, 1) == 1
         assert cluster.deploy(emitting)["N1"].departed(130, 1) == 2
         assert cluster.actors(silent)["N1"].departed(130, 1) == 3

@@ -142,7 +142,7 @@ def test_the_values_of_a_stored_translation_convert_at_the_next_deploy(load, tmp
         assert (str(state.total), str(state.fee), state.due) == ("12.50", "0.30", DAY)
         assert (state.tags, state.days, state.paid) == ({"a", "b"}, {DAY, later}, {later: Decimal("1.5")})
 
-    options = {"data_dir": tmp_path / "data", "config": {"queues": {"slot_bytes": 512}}, "timeout": 120}
+    options = {"data_dir": tmp_path / "data", "timeout": 120}
     with ringhold.start(actors=STORED, **options) as cluster:
         invoices = cluster.actors(module.Invoice)
         assert invoices["ada"].pay(Decimal("12.50"), DAY) == module.Paid(Decimal("12.50"), DAY)

@@ -303,7 +303,7 @@ def define(tmp_path_factory):
 @pytest.fixture(scope="module")
 def boxes(define):
     cls = define(source())
-    with ringhold.start(actors=cls, config={"queues": {"slot_bytes": 1024}}, timeout=120) as cluster:
+    with ringhold.start(actors=cls, timeout=120) as cluster:
         yield Boxes(cluster, cls)
 
 

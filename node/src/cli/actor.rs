@@ -110,7 +110,7 @@ fn send(
     let work = async |admin: &Admin, types: &[ActorType], stop: &mut Stop| {
         let found = find_type(types, &args.actor.type_name)?;
         let key = parse_key(found, &args.actor.key)?;
-        let payload = encode(found, &key, &message, &type_names(types), admin.client().welcome().payload_bytes_max)?;
+        let payload = encode(found, &key, &message, &type_names(types))?;
         stop.or_unknown(deliver(admin, types, (key.recipient(found.type_id), key), &payload)).await
     };
     Stop::around(output, |stop| {

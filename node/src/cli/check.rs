@@ -2,12 +2,11 @@
 
 use std::path::Path;
 
-use ringhold_actor::message::slot_bytes_for;
+use ringhold_actor::message::{PAYLOAD_BYTES_MAX, slot_bytes_for};
 use ringhold_source::Declared;
 use serde_json::{Value, json};
 
 use super::output::{Output, Table, number, printable};
-use crate::config::Config;
 use crate::exit::{self, Failure};
 use crate::source::checker;
 
@@ -37,7 +36,7 @@ fn actor_json(Declared { schema, version, formers, event_bytes }: &Declared) -> 
     })
 }
 
-/// Returns the smallest `queues.slot_bytes` that holds all messages, replies and events.
+/// Returns the smallest slot of a GPU that holds all messages, replies and events.
 fn slot_bytes(actors: &[Declared]) -> Option<usize> {
     let sizes = actors.iter().flat_map(|Declared { schema, event_bytes, .. }| {
         [schema.message.size(), schema.reply.size(), event_bytes.unwrap_or(0)]
@@ -56,10 +55,10 @@ fn summary(actors: &[Declared], name: &str) -> String {
     }
     table.drop_if_empty("ABOUT");
     let mut text = format!("{name} is valid\n\n{}", table.text());
-    match slot_bytes(actors) {
-        Some(needed) if needed <= Config::default().queues.slot_bytes as usize => {}
-        Some(needed) => text.push_str(&format!("\nIts messages and replies need `queues.slot_bytes = {needed}`\n")),
-        None => text.push_str("\nA reply is too large for any slot, so its asks would fail: make it smaller\n"),
+    if slot_bytes(actors).is_none() {
+        text.push_str(&format!(
+            "\nA reply exceeds {PAYLOAD_BYTES_MAX} bytes, so its asks would fail: make it smaller\n"
+        ));
     }
     text
 }

@@ -104,8 +104,8 @@ fn send(
 ) -> Result<u8, Failure> {
     let message = message(&args.message)?;
     let work = async |admin: &Admin, types: &[ActorType], stop: &mut Stop| {
-        let (found, bytes_max) = (find_type(types, &args.type_name)?, admin.client().welcome().payload_bytes_max);
-        let payload = encode(found, &no_key(found), &message, &type_names(types), bytes_max)?;
+        let found = find_type(types, &args.type_name)?;
+        let payload = encode(found, &no_key(found), &message, &type_names(types))?;
         deliver(&Broadcast { admin, of: &found.schema, payload: &payload }, stop).await
     };
     let tenant = args.of.tenant.as_deref();

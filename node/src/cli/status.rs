@@ -56,7 +56,7 @@ fn status_text(status: &Status) -> String {
     fact("version", node.version.clone());
     fact("state", format!("{state}, up {}", span(status.uptime_ms)));
     fact("address", format!("{}, process {}", status.address, status.pid));
-    fact("messages", format!("payload up to {} bytes, in slots of {}", status.payload_bytes_max, status.slot_bytes));
+    fact("messages", format!("payload up to {} bytes", status.payload_bytes_max));
     fact("actor types", number(status.actor_types.into()));
     let kept = format!("{} kept, {} in all", number(status.dead_letters_kept), number(status.dead_letters));
     fact("dead letters", kept);

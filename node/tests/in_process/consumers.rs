@@ -343,7 +343,6 @@ async fn tenants_have_their_own_consumers_and_observers_only_list_them() {
     let authority = setup::authority();
     let mut setup = Setup::new(1, &authority, types![plane::Actor, crate::events::beacon::Actor]);
     setup.config.actors.shared = vec!["beacon".into()];
-    setup.config.queues.slot_bytes = 256;
     let node = setup.start().await;
     let propose = async |command| node.cluster().unwrap().control().propose(command, PATIENCE).await.unwrap().unwrap();
     propose(Command::SetTenant { name: "acme".into(), quota: Quota::default() }).await;

@@ -251,19 +251,19 @@ mod office {
     }
 
     pub enum Reply {
-        Ticket { digits: [u64; 16] },
+        Ticket { digits: [u64; 380] },
     }
 
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
             Message::Buy => state.sold += 1,
         }
-        ctx.reply(Reply::Ticket { digits: [state.sold; 16] });
+        ctx.reply(Reply::Ticket { digits: [state.sold; 380] });
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ask_whose_reply_exceeds_a_slot_is_refused_before_its_handler_runs() {
+async fn an_ask_whose_reply_is_too_large_is_refused_before_its_handler_runs() {
     let authority = setup::authority();
     let node = Setup::new(1, &authority, types![office::Actor]).start().await;
     let options = setup::options(&node, &authority, Role::Operator).with::<office::Actor>();
@@ -271,7 +271,10 @@ async fn an_ask_whose_reply_exceeds_a_slot_is_refused_before_its_handler_runs() 
     let mut asks = client.asks([(1u64, office::Message::Buy); 100], 100);
     while let Some((_, answer)) = asks.next().await {
         let error = answer.unwrap_err();
-        assert!(error.code() == Code::TooLarge && error.to_string().contains("slot_bytes = 256"), "{error}");
+        assert!(
+            error.code() == Code::TooLarge && error.to_string().contains("takes 3048 bytes, and the limit is 3036"),
+            "{error}"
+        );
     }
     let keyed = client.idempotent("once").ask(1u64, office::Message::Buy).await.unwrap_err();
     assert_eq!((keyed.code(), keyed.detail().failed_at), (Code::TooLarge, None));

@@ -45,7 +45,7 @@ pub mod rogue {
     }
 }
 
-/// An actor whose messages do not fit in a slot of the default size.
+/// An actor whose messages are too large.
 #[ringhold::actor]
 pub mod wide {
     pub struct State {
@@ -53,7 +53,7 @@ pub mod wide {
     }
 
     pub enum Message {
-        Add { values: [u64; 8] },
+        Add { values: [u64; 380] },
     }
 
     pub fn handle(state: &mut State, message: Message, _ctx: &mut Context) {
@@ -186,13 +186,12 @@ async fn metrics_count_what_a_client_has_just_done() {
 }
 
 #[tokio::test]
-async fn a_type_whose_messages_fit_no_slot_is_refused_at_the_start() {
+async fn a_type_whose_messages_are_too_large_is_refused_at_the_start() {
     let authority = authority();
     let refused = setup(&authority, types![wide::Actor]).try_start().await.err().expect("it does not start");
     assert_eq!(
         refused.to_string(),
-        "the messages of actor type `wide` take 72 bytes, and a slot of 128 bytes holds 60: set queues.slot_bytes to 256, or make \
-         them smaller"
+        "the messages of actor type `wide` take 3048 bytes, and the limit is 3036: make the largest variant smaller"
     );
 }
 

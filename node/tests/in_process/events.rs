@@ -35,7 +35,7 @@ pub mod plane {
     }
 }
 
-/// Its messages and replies fit into a slot of the default size.
+/// Its events exceed a slot of the default size, because of their keys.
 #[ringhold::actor(key = Text<40>)]
 pub mod beacon {
     pub struct State {}
@@ -77,14 +77,12 @@ async fn events_without_a_consumer_are_kept_and_answer_no_ask() {
     }
 }
 
-#[tokio::test]
-async fn a_type_whose_events_fit_no_slot_is_refused_at_the_start() {
-    let mut setup = Setup::new(1, &authority(), types![plane::Actor, beacon::Actor]);
-    assert_eq!(
-        setup.try_start().await.err().expect("it does not start").to_string(),
-        "the events of actor type `beacon` take 68 bytes, and a slot of 128 bytes holds 60: set queues.slot_bytes to 256, or make \
-         them smaller"
-    );
-    setup.config.queues.slot_bytes = 256;
-    setup.start().await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_event_may_exceed_a_slot() {
+    let authority = authority();
+    let node = Setup::new(1, &authority, types![beacon::Actor]).start().await;
+    let client = Client::connect(options(&node, &authority, Role::Client).with::<beacon::Actor>()).await.unwrap();
+    client.tell("the northern cape", beacon::Message::Flash).await.unwrap();
+    let mut consumer = client.consumer::<beacon::Actor>("pager").await.unwrap();
+    assert_eq!(timeout(PATIENCE, consumer.next()).await.expect("it arrives").unwrap().events().len(), 1);
 }

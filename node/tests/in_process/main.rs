@@ -12,6 +12,7 @@ mod every;
 mod fuzz;
 mod idempotency;
 mod letters;
+mod long;
 mod many;
 mod migration;
 mod node_lanes;

@@ -78,6 +78,7 @@ impl<A: Actor> Actor for Next<A> {
     const NAME: &'static str = A::NAME;
     const MODULE: &'static str = A::MODULE;
     const UNDOES_EFFECTS: bool = A::UNDOES_EFFECTS;
+    const DEFERS: bool = A::DEFERS;
     const RECEIVERS: &'static [ringhold::rt::TypeId] = A::RECEIVERS;
     const THREADS_PER_ACTOR: u32 = A::THREADS_PER_ACTOR;
     const VERSION: u32 = 2;

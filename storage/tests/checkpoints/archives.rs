@@ -97,8 +97,8 @@ fn a_file_that_is_not_whole_is_refused_and_named() {
     assert!(matches!(refused(b"PK something else"), Error::Foreign));
     assert!(matches!(refused(b""), Error::Foreign));
     let mut newer = file.clone();
-    newer[8] = 2;
-    assert!(refused(&newer).to_string().contains("format 2, and this build of Ringhold reads 1"));
+    newer[8] = 3;
+    assert!(refused(&newer).to_string().contains("format 3, and this build of Ringhold reads 2"));
     // An interrupted import leaves the existing checkpoints intact.
     let (to, devices) = filled();
     import(&to, &mut &file[..file.len() / 4], &mut |_| ()).unwrap_err();

@@ -211,14 +211,14 @@ fn another_format_and_a_foreign_folder_are_refused_untouched() {
     let key = keys(&disk).pop().unwrap();
     // Write the format number as a future release would.
     let mut value = disk.get(&key).unwrap().unwrap();
-    value[4..].copy_from_slice(&5u32.to_le_bytes());
+    value[4..].copy_from_slice(&6u32.to_le_bytes());
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&key);
     hasher.update(&value[4..]);
     value[..4].copy_from_slice(&hasher.finalize().to_le_bytes());
     disk.put(&key, &value).unwrap();
     let text = open(&disk).err().unwrap().to_string();
-    assert!(text.contains("have format 5") && text.contains("reads 4"), "{text}");
+    assert!(text.contains("have format 6") && text.contains("reads 5"), "{text}");
     assert_eq!(disk.get(&key).unwrap().unwrap(), value);
 
     let foreign = Arc::new(InMemory::default());

@@ -186,7 +186,7 @@ enum ExitPath {
 
 /// Returns how many bytes of state fit into one answer to an inspect.
 fn inspected_bytes() -> usize {
-    Shape { slot_bytes: SLOT_BYTES, ..Shape::default() }.payload_bytes_max() - size_of::<Inspected>()
+    ringhold_actor::message::payload_bytes_max(SLOT_BYTES as usize) - size_of::<Inspected>()
 }
 
 impl Sequence {

@@ -70,7 +70,7 @@ codes! {
     1 UnknownType "unknown_type" => UnknownType, 404 unknown_type, 2, Useless;
     /// The payload is not a message of the actor's type.
     2 Malformed "malformed" => MessageError, 400 invalid, 2, Useless;
-    /// The message, or the reply of its type, is larger than the device's slots.
+    /// The message, or the reply of its type, exceeds 3,036 bytes.
     3 TooLarge "too_large" => MessageError, 400 invalid, 2, Useless;
     /// The handler divided by zero.
     4 FaultDivisionByZero "fault_division_by_zero" => Fault, 422 fault, 5, Useless;

@@ -31,6 +31,8 @@ pub trait Actor: Send + Sync + 'static {
     const MODULE: &'static str;
     /// Whether a handler can fault after a send, a reply or an event. If it cannot, nothing is recorded to undo those.
     const UNDOES_EFFECTS: bool;
+    /// Whether a handler can keep or forward an ask. Its message or reply then carries the asker.
+    const DEFERS: bool = false;
     /// How many GPU threads run one handler.
     const THREADS_PER_ACTOR: u32;
     /// The additional stack that the handler may need for large values.

@@ -133,7 +133,7 @@ pub struct Outbox {
     worker: Owner,
     /// This worker's number while handlers may use the fast path to send to its actors, and otherwise `NO_WORKER`.
     near: Owner,
-    /// The largest payload that fits into a slot, in bytes.
+    /// The largest payload, in bytes.
     payload_bytes_max: usize,
     /// See [`outputs_max`].
     pub outputs_max: u64,
@@ -408,7 +408,7 @@ impl Outbox {
         self.here.pushed() + self.others.iter().map(Queue::pushed).sum::<u64>()
     }
 
-    /// Makes a dead letter of a message that has the wrong type for its receiver, or is too large for a slot.
+    /// Makes a dead letter of a message that has the wrong type for its receiver, or is too large.
     #[cold]
     #[inline(never)]
     fn undeliverable<M: MessageOf>(&mut self, from: ActorId, to: ActorId, message: M, key: &[u8]) {

@@ -1,4 +1,4 @@
-//! A message is one header and at most a slot's worth of payload. It has the same bytes in rings and on disks.
+//! A message is a header and a payload. It has the same bytes in rings and on disks.
 
 pub mod hlc;
 
@@ -129,8 +129,8 @@ pub enum Reason {
     /// The payload is not a valid message of the receiver's type.
     #[error("the payload is not a valid message of the actor's type")]
     Malformed = 2,
-    /// The message or its reply does not fit a slot.
-    #[error("the message or its reply is larger than the slots of the device allow")]
+    /// The message or its reply exceeds [`PAYLOAD_BYTES_MAX`].
+    #[error("the message or its reply is too large")]
     TooLarge = 3,
     /// The handler divided by zero.
     #[error("the handler divided by zero")]
@@ -584,17 +584,23 @@ impl Header {
     }
 }
 
-/// Returns the largest payload for slots of `slot_bytes`. The limit is the same on every device, so it follows from the tightest
-/// framing: 12 of each 16 bytes, with a GPU at one end.
+/// The size of the largest slot.
+pub const SLOT_BYTES_MAX: usize = 4_096;
+
+/// The largest payload of a message, a reply or an event, on every device.
+pub const PAYLOAD_BYTES_MAX: usize = payload_bytes_max(SLOT_BYTES_MAX);
+
+/// Returns the largest payload in a ring kernel's slots of `slot_bytes`, which carry 12 of each 16 bytes.
 ///
 /// Slots of 64 bytes hold 12 bytes of payload, 128 hold 60, 256 hold 156, and 4096 hold 3036.
 pub const fn payload_bytes_max(slot_bytes: usize) -> usize {
     slot_bytes / 16 * 12 - (HEADER_BYTES - size_of::<u32>())
 }
 
-/// Returns the smallest slot size that holds this many payload bytes, if there is one.
+/// Returns the smallest slot of a ring kernel that holds this many payload bytes, if there is one.
 pub fn slot_bytes_for(payload_bytes: usize) -> Option<usize> {
-    (6..=12).map(|log2| 1 << log2).find(|slot_bytes| payload_bytes_max(*slot_bytes) >= payload_bytes)
+    let mut sizes = (6..=SLOT_BYTES_MAX.ilog2()).map(|log2| 1 << log2);
+    sizes.find(|slot_bytes| payload_bytes_max(*slot_bytes) >= payload_bytes)
 }
 
 /// Copies a payload. Most are a few words long, for which a call of `memcpy` takes longer than the copy.

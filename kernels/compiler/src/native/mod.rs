@@ -169,6 +169,11 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
     let reply = &module.enums[module.reply].ident;
     let handle = &module.functions[module.handle];
     let undoes_effects = plan.undoes_effects;
+    let defers = module.defers().then(|| {
+        quote!(
+            const DEFERS: bool = true;
+        )
+    });
     let call = call_of_handle(module, handle, plan);
     let about = types::about(&module.docs);
     let source = cuda::emit(module);
@@ -230,6 +235,7 @@ fn actor(module: &Module, plan: &Plan) -> TokenStream {
             const THREADS_PER_ACTOR: u32 = #threads_per_actor;
             const STACK_BYTES: usize = #stack_bytes;
             const CUDA_SPARE_BYTES: usize = #slot_spare_bytes;
+            #defers
             #emits
             #receivers
             #log_lines

@@ -7,7 +7,7 @@ use cranelift_codegen::ir::{InstBuilder, Value};
 use ringhold_actor::message::HEADER_BYTES;
 use ringhold_actor::registry::RunResult;
 use ringhold_actor::untyped::{Frame, Service};
-use ringhold_compiler::ir::{ExprKind, ParamKind, Pass, Ty};
+use ringhold_compiler::ir::{ParamKind, Pass, Ty};
 use ringhold_compiler::undo::Kept;
 
 use super::builder::Builder;
@@ -23,7 +23,7 @@ impl Builder<'_, '_> {
         let arguments @ [_, header, _, _] = self.begin_with_words(&[I64]);
         let (message, malformed) = (self.shape(&Ty::Enum(self.actor.module.message)), self.cold_block());
         self.validate(payload(header), &message, malformed);
-        if self.actor.layout.is_plain() && !self.takes_askers() {
+        if self.actor.layout.is_plain() && !self.actor.module.defers() {
             self.handle(arguments);
         } else {
             let handler = Symbol::Routine(self.unit.number(Routine::Handler(self.actor.index)));
@@ -33,10 +33,6 @@ impl Builder<'_, '_> {
         }
         self.b.switch_to_block(malformed);
         self.return_word(RunResult::MALFORMED.0);
-    }
-
-    fn takes_askers(&self) -> bool {
-        self.actor.module.has(|kind| matches!(kind, ExprKind::CtxAsker | ExprKind::CtxForward { .. }))
     }
 
     pub fn handler_routine(&mut self) {

@@ -103,6 +103,7 @@ pub fn compile(
             event_bytes: declared.event_bytes,
             receivers: module.receivers().into_iter().map(|foreign| receiver(*index, foreign)).collect(),
             undoes_effects: plan.undoes_effects,
+            defers: module.defers(),
             stack_bytes: stack_bytes as usize,
             cuda_spare_bytes: source.slot_spare_bytes as usize,
             cuda_types: source.types,

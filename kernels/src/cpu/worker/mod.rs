@@ -184,7 +184,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         is_tidying: false,
         outbox: Outbox::new(index as Owner, count, owners.clone(), shape.payload_bytes_max())
             .with_shared_types(shared_types.clone())
-            .with_slots(shape.slot_bytes as usize),
+            .with_slots(registry.slot_bytes(shape.slot_bytes) as usize),
         ingress: resume(segment, index),
         egress: Producer::attach(segment.egress(index)),
         inbox: InboxEnd::new(OwnInbox(siblings.clone(), index)),

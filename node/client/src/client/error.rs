@@ -138,10 +138,8 @@ pub enum Error {
         /// The node's types.
         known: Vec<String>,
     },
-    /// A message is larger than the node's slots.
-    #[error(
-        "a message of {len} bytes does not fit the node's slots, which take {max}: send less, or configure larger slots"
-    )]
+    /// A message is larger than the node allows.
+    #[error("a message has {len} bytes, and the limit is {max}: send less")]
     TooLarge {
         /// The size of the message, in bytes.
         len: usize,

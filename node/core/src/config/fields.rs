@@ -192,14 +192,14 @@ impl Config {
             "inbox_slots",
             &mut queues.inbox_slots,
             slots,
-            "Messages that wait at each worker. On a GPU, up to about as many again from other workers, and fewer in proportion if slot_bytes exceeds 128.",
+            "Messages that wait at each worker. On a GPU, up to about as many again from other workers, and fewer in proportion if its slots exceed 128 bytes.",
         );
         v.field(
             "slot_bytes",
             &mut queues.slot_bytes,
             PowerOfTwo::new(64, 4_096),
-            "The size of a slot decides the largest message: 64 take 12 bytes of payload, 128 take 60, 256 take 156, \
-             512 take 348, 1024 take 732, 2048 take 1500, 4096 take 3036.",
+            "The least size of a slot, for tuning. On a CPU, a message that exceeds its slot lies beside it. A GPU gets \
+             slots that hold the largest message, reply or event of its actor types.",
         );
         v.field(
             "overflow",

@@ -365,7 +365,7 @@ fn what_would_keep_a_node_from_starting_is_found_before() {
     let mut registry = Registry::new();
     crate::shipped::register(&mut registry).unwrap();
     let text = format!(
-        "[node]\ndata_dir = {:?}\nlisten = \"203.0.113.7:7420\"\n[queues]\nslot_bytes = 64\n[actors]\nthreads_per_actor = 32\ncommitted = [\"acount\", \"rod\"]\n\
+        "[node]\ndata_dir = {:?}\nlisten = \"203.0.113.7:7420\"\n[actors]\nthreads_per_actor = 32\ncommitted = [\"acount\", \"rod\"]\n\
          deadlines = {{ zebra = \"5s\" }}\n",
         foreign.display().to_string()
     );
@@ -378,10 +378,9 @@ fn what_would_keep_a_node_from_starting_is_found_before() {
     let expected = [
         ("node.data_dir", Some(2)),
         ("node.listen", Some(3)),
-        ("queues.slot_bytes", Some(5)),
-        ("actors.threads_per_actor", Some(7)),
-        ("actors.committed", Some(8)),
-        ("actors.deadlines", Some(9)),
+        ("actors.threads_per_actor", Some(5)),
+        ("actors.committed", Some(6)),
+        ("actors.deadlines", Some(7)),
     ];
     assert_eq!(fields, expected, "{invalid}");
     let fixes = invalid.to_string();

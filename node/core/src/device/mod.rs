@@ -18,4 +18,4 @@ pub(crate) use running::quiesce;
 pub use running::{About, Batches, Checkpointing, Device, LEAVE_TIMEOUT, Outlet, START_REASONS, checkpointer, faults};
 pub use state::{emptied, idempotency, lanes, letters, producers};
 pub use transfer::switch;
-pub(crate) use transfer::{former, stamps};
+pub(crate) use transfer::{former, ring_kernel, stamps};

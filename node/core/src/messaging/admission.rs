@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use ringhold_actor::clock::{MonotonicClock, SteadyClock};
 use ringhold_actor::id::ActorId;
-use ringhold_actor::message::{Header, Kind, Reason, payload_bytes_max, slot_bytes_for, split_first};
+use ringhold_actor::message::{Header, Kind, PAYLOAD_BYTES_MAX, Reason, split_first};
 use ringhold_cluster::failpoint;
 use ringhold_wire::frame::{DELAYED, session_and_number};
 use ringhold_wire::idempotency::without_key;
@@ -199,10 +199,11 @@ impl Ingress for Router {
                         self.shedder.count(reason);
                         let again_in =
                             dispatcher.again_in().map(|again_in| format!("again in {} s", again_in.as_secs()));
-                        let slots = dispatcher.oversized_reply_bytes(&header).and_then(slot_bytes_for);
-                        let slots = slots.filter(|_| reason == Reason::TooLarge);
-                        let text =
-                            again_in.or(slots.map(|bytes| format!("its reply needs queues.slot_bytes = {bytes}")));
+                        let reply_bytes =
+                            dispatcher.oversized_reply_bytes(&header).filter(|_| reason == Reason::TooLarge);
+                        let too_large =
+                            |bytes| format!("its reply takes {bytes} bytes, and the limit is {PAYLOAD_BYTES_MAX}");
+                        let text = again_in.or(reply_bytes.map(too_large));
                         let header = if keyed.is_some() { as_refused(sent) } else { header };
                         self.turn_away(&header, payload, reason, text.as_deref(), &mut letters);
                     }
@@ -259,7 +260,7 @@ impl Ingress for Router {
     fn allows_wide_batches(&self) -> bool {
         // All devices have the same policy.
         let blocks = |device: &Device| device.dispatcher.lock().queues.flow().policy().overflow == Overflow::Block;
-        payload_bytes_max(self.slot_bytes as usize) <= ALWAYS_RETAINED_BYTES
+        self.registry.types().iter().all(|of| of.reply_bytes <= ALWAYS_RETAINED_BYTES)
             && self.devices().iter().next().is_some_and(|device| blocks(device))
     }
 
@@ -281,7 +282,7 @@ impl Ingress for Router {
         About {
             node: self.name.clone(),
             home: Home { id: self.cluster.id(), number: self.cluster.number() },
-            payload_bytes_max: payload_bytes_max(self.slot_bytes as usize) as u32,
+            payload_bytes_max: PAYLOAD_BYTES_MAX as u32,
             types: self.registry.types().iter().map(|t| TypeLayout::of(&t.schema)).collect(),
         }
     }

@@ -123,7 +123,7 @@ pub struct Home {
 pub struct About {
     pub node: NodeName,
     pub home: Home,
-    /// [`payload_bytes_max`](ringhold_actor::message::payload_bytes_max) of the devices' slots.
+    /// The largest payload of a message.
     pub payload_bytes_max: u32,
     pub types: Vec<TypeLayout>,
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_actor::id::TypeId;
+use ringhold_actor::message::slot_bytes_for;
 use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_cluster::jobs::Jobs;
 use ringhold_kernels::gpu::budget;
@@ -20,6 +21,7 @@ use crate::device::checkpointer;
 use crate::device::cuda::sharers;
 use crate::device::dispatcher::Retention;
 use crate::device::host::{Devices, Planned, workers};
+use crate::device::ring_kernel::largest_output_bytes;
 use crate::device::sharing::Sharing;
 use crate::device::supervise::Backend;
 use crate::device::supervisor::Limits;
@@ -111,9 +113,10 @@ impl DeviceFactory {
             tracing::warn!(device = name, "without checkpoints (checkpoints.enabled) the device has no fallback");
         }
         let fallbacks = planned.fallbacks.iter().filter(|_| has_fallbacks);
+        let epoch = keeps.as_ref().map_or(0, |(_, kept)| kept.epoch);
         let mut backends = Vec::new();
         for backend in std::iter::once(device).chain(fallbacks) {
-            let mut backend = self.backend(backend, &name)?;
+            let mut backend = self.backend(backend, &name, self.shape(backend, &kept_as, epoch)?)?;
             if self.sharing.is_asked_of(device) {
                 backend.host.share_gpu();
             }
@@ -170,7 +173,19 @@ impl DeviceFactory {
         Ok((options, retention))
     }
 
-    fn backend(&self, backend: &DeviceConfig, name: &str) -> Result<Backend, Error> {
+    /// Returns the shape of a backend for a device that starts from this checkpoint. A ring kernel's slots also hold the unsent
+    /// replies and events of a former version there, which may be larger than the present ones.
+    fn shape(&self, backend: &DeviceConfig, kept_as: &str, epoch: u64) -> Result<Shape, Error> {
+        let shape_for = |config| shape(config, &self.registry, backend.kind, workers(backend.workers));
+        let usual = shape_for(&self.config);
+        let Some(store) = self.checkpoints.as_ref().filter(|_| usual.is_ring_kernel()) else { return Ok(usual) };
+        let needed = slot_bytes_for(largest_output_bytes(store, kept_as, epoch, &self.registry)?).unwrap_or(0);
+        let mut config = self.config.clone();
+        config.queues.slot_bytes = usual.slot_bytes.max(needed as u32);
+        Ok(shape_for(&config))
+    }
+
+    fn backend(&self, backend: &DeviceConfig, name: &str, shape: Shape) -> Result<Backend, Error> {
         let workers = workers(backend.workers);
         let sharers = sharers(&self.config.devices, backend.gpu).max(1);
         let host = self.makers.host(backend, sharers, workers, &self.registry);
@@ -187,7 +202,7 @@ impl DeviceFactory {
                 kind => kind.word().into(),
             },
             kind: backend.kind,
-            shape: shape(&self.config, &self.registry, backend.kind, workers),
+            shape,
             host,
             limits: Limits {
                 stalled_after: supervision.stalled_after,
@@ -239,16 +254,19 @@ pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: us
         DeviceKind::Cuda => (budget::ring_pairs(workers), Framing::Flits),
         DeviceKind::Emulated => (workers.min(EMULATED_RING_PAIRS_MAX), Framing::Flits),
     };
-    let inbox_slots = match framing {
-        Framing::Slots => queues.inbox_slots,
-        Framing::Flits => budget::inbox_slots(queues.inbox_slots, queues.slot_bytes, queues.batch_messages),
+    let (slot_bytes, inbox_slots) = match framing {
+        Framing::Slots => (queues.slot_bytes, queues.inbox_slots),
+        Framing::Flits => {
+            let slot_bytes = registry.slot_bytes(queues.slot_bytes);
+            (slot_bytes, budget::inbox_slots(queues.inbox_slots, slot_bytes, queues.batch_messages))
+        }
     };
     Shape {
         workers,
         ring_pairs,
         framing: framing as u32,
         types: registry.types().len() as u32,
-        slot_bytes: queues.slot_bytes,
+        slot_bytes,
         ingress_slots: queues.ingress_slots,
         egress_slots: queues.egress_slots,
         inbox_slots,

@@ -71,7 +71,6 @@ fn check_of_node(config: &Config, registry: &Registry) -> Vec<Problem> {
     let mut problems = Vec::new();
     problems.extend(unknown_types(config, registry));
     problems.extend(threads(config, registry));
-    problems.extend(slots(config, registry));
     problems.extend(check_of_machine(config));
     problems
 }
@@ -129,13 +128,6 @@ fn threads(config: &Config, registry: &Registry) -> Option<Problem> {
     let (name, threads) = (&widest.schema.name, widest.schema.threads_per_actor);
     let rule = format!("at least {threads}: actor type `{name}` needs {threads} threads per actor");
     (threads > most).then(|| problem("actors.threads_per_actor", most, rule, format!("write {threads}")))
-}
-
-fn slots(config: &Config, registry: &Registry) -> Option<Problem> {
-    let slot_bytes = config.queues.slot_bytes;
-    let error = registry.check_slots(slot_bytes).err()?;
-    let rule = "slots that hold the messages and events of every actor type";
-    Some(problem("queues.slot_bytes", slot_bytes, rule, error.to_string()))
 }
 
 /// Finds addresses that this machine does not have, and ports that this user may not listen on. Whether a port is free

@@ -338,7 +338,7 @@ fn new_router(maker: &DeviceFactory, storage: &Storage, made: &[NewDevice], sess
     let router = Router::new(Parts {
         name: name(config, &storage.node_id),
         registry: registry.clone(),
-        slot_bytes: config.queues.slot_bytes,
+        slot_bytes: registry.slot_bytes(config.queues.slot_bytes),
         shared_types: maker.by_type.shared.clone(),
         devices: made.iter().map(|made| made.device.clone()).collect(),
         shards: shards.clone(),

@@ -1,7 +1,7 @@
 //! Checks a node's actor types against its configuration and its stored actors.
 
 use ringhold_actor::id::TypeId;
-use ringhold_actor::message::payload_bytes_max;
+use ringhold_actor::message::PAYLOAD_BYTES_MAX;
 use ringhold_actor::registry::Registry;
 use ringhold_actor::tenant::Tenant;
 use ringhold_storage::checkpoints::{self, Checkpoints, Mismatch, replica_name};
@@ -21,22 +21,15 @@ pub(super) fn check_actor_types(config: &Config, registry: &Registry) -> Result<
         let threads = wide.schema.threads_per_actor;
         return Err(Error::TooManyThreads(wide.schema.name.clone(), threads, most));
     }
-    registry.check_slots(config.queues.slot_bytes)?;
-    warn_of_large_replies(registry, config.queues.slot_bytes);
-    Ok(())
-}
-
-/// Warns about types whose replies do not fit in a slot. Such actors accept tells, but every ask to them is refused.
-fn warn_of_large_replies(registry: &Registry, slot_bytes: u32) {
-    let room = payload_bytes_max(slot_bytes as usize);
-    for actor in registry.types().iter().filter(|actor| actor.reply_bytes > room) {
+    registry.check_payloads(PAYLOAD_BYTES_MAX)?;
+    for actor in registry.types().iter().filter(|actor| actor.reply_bytes > PAYLOAD_BYTES_MAX) {
         tracing::warn!(
-            "the replies of actor type `{}` take {} bytes, and a slot of {slot_bytes} bytes holds {room}: every ask is refused \
-             until queues.slot_bytes is raised",
+            "the replies of actor type `{}` take {} bytes, and the limit is {PAYLOAD_BYTES_MAX}: every ask to it is refused",
             actor.schema.name,
             actor.reply_bytes,
         );
     }
+    Ok(())
 }
 
 /// Returns a type's id for every possible tenant.

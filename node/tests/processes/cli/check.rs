@@ -37,11 +37,11 @@ fn a_valid_file_is_summarised_with_the_layouts_of_the_macro() {
 
     let text = check(METERS, &[]).ends(0).stdout;
     assert!(
-        text.starts_with("meters.rs is valid\n") && text.contains("\nmeter ") && !text.contains("slot_bytes"),
+        text.starts_with("meters.rs is valid\n") && text.contains("\nmeter ") && !text.contains("exceeds"),
         "{text}"
     );
-    let text = check(METERS.replace("amount: u64", "amounts: [u64; 10]"), &[]).ends(0).stdout;
-    assert!(text.contains("`queues.slot_bytes = 256`"), "{text}");
+    let reply = "pub enum Reply { Read { amounts: [u64; 380] } }\n    pub fn handle";
+    check(METERS.replace("pub fn handle", reply), &[]).ends(0).prints("A reply exceeds 3036 bytes");
 }
 
 #[test]

@@ -390,11 +390,7 @@ fn bad_messages_are_told_what_was_expected_where() {
         2,
         &["no actor type `acount`; did you mean `account`?", "It has account, wide"],
     );
-    node.fails(
-        &["actor", "ask", "wide", "alice", "Read"],
-        2,
-        &["takes 120 bytes", "at most 60", "queues.slot_bytes to 256"],
-    );
+    node.fails(&["actor", "ask", "wide", "alice", "Read"], 2, &["has 120 bytes, and the limit is 60"]);
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn its_types_replace_the_samples_and_are_committed() {
 async fn a_rust_client_calls_actors_that_were_written_in_python() {
     use bank::account::{Actor, Message, Reply};
     let folder = scratch();
-    let config = configure(folder.path(), include_str!("bank.rs"), "[queues]\nslot_bytes = 256");
+    let config = configure(folder.path(), include_str!("bank.rs"), "");
     let node = Node::start_with(folder.path(), &config);
     let mut options = Options::for_operator(&node.address, &node.folder).unwrap().with::<Actor>();
     options.ask_deadline = testkit::PATIENCE;

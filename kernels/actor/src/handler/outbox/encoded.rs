@@ -73,7 +73,7 @@ impl Outbox {
     #[inline(always)]
     pub(crate) fn reserve_event(&mut self, from: ActorId, value_bytes: usize, key: &[u8], form: Form) -> &mut [u8] {
         let bytes = event::payload_bytes(value_bytes, key.len());
-        assert!(bytes <= self.payload_bytes_max, "a node refuses a type whose events exceed its slots");
+        assert!(bytes <= self.payload_bytes_max, "a node refuses a type whose events are too large");
         let stamp = self.next_stamp();
         let header = put_header(&mut self.away, Kind::Tell, event::receiver(from), from, bytes, stamp);
         let at = payload_of(header);
@@ -154,8 +154,8 @@ impl Outbox {
 
     /// Stamps a message, records its askers as served, and returns its header.
     ///
-    /// A message that has the wrong type for its receiver, or is too large for a slot, becomes a dead letter instead. The letter
-    /// keeps as much of it as fits.
+    /// A message that has the wrong type for its receiver, or is too large, becomes a dead letter instead. The letter keeps
+    /// as much of it as fits.
     fn address(&mut self, from: ActorId, to: ActorId, message: &Encoded<'_>) -> Option<Header> {
         let (bytes, stamp) = (message.payload.len(), self.next_stamp());
         let fits = bytes <= self.payload_bytes_max;

@@ -9,7 +9,6 @@ mod supervisor;
 
 use ringhold_actor::id::{FullKey, Key};
 use ringhold_actor::json::{self, TypeNames};
-use ringhold_actor::message::payload_bytes_max;
 use ringhold_actor::schema::{Field, Schema, Type};
 use ringhold_actor::suggest;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
@@ -76,22 +75,13 @@ pub fn parse_message(text: &str) -> Result<Value, Error> {
     })
 }
 
-/// Encodes a message with its receiver's key, which together may take at most `bytes_max`.
-pub fn encode(
-    of: &ActorType,
-    key: &FullKey,
-    message: &Value,
-    names: &TypeNames,
-    bytes_max: u32,
-) -> Result<Vec<u8>, BadMessage> {
+/// Encodes a message with its receiver's key.
+pub fn encode(of: &ActorType, key: &FullKey, message: &Value, names: &TypeNames) -> Result<Vec<u8>, BadMessage> {
     let name = &of.schema.name;
     let mut payload = json::to_bytes(&of.schema.message, message, names).map_err(|error| BadMessage {
         text: format!("invalid message for `{name}`: {error}\n`ringhold actor types {name}` lists its messages"),
         details: json!({"path": error.path, "expected": error.expected, "found": error.found, "hint": error.hint}),
     })?;
-    if payload.len() > bytes_max as usize {
-        return Err(BadMessage { text: too_large(name, payload.len(), bytes_max as usize), details: Value::Null });
-    }
     key.write(&of.schema.message, &mut payload);
     Ok(payload)
 }
@@ -99,14 +89,6 @@ pub fn encode(
 /// Returns the key with which a message to every actor of a type is [encoded](encode).
 pub fn no_key(of: &ActorType) -> FullKey {
     of.schema.key_type().without_text(Key(0))
-}
-
-fn too_large(name: &str, bytes: usize, max: usize) -> String {
-    let fix = match (6..=12).map(|log2| 1usize << log2).find(|slot| payload_bytes_max(*slot) >= bytes) {
-        Some(slot) => format!("set queues.slot_bytes to {slot} in the node's configuration and restart it"),
-        None => "no slot is large enough: make the message smaller".into(),
-    };
-    format!("a message of `{name}` takes {bytes} bytes, and the node's slots take at most {max}: {fix}")
 }
 
 /// Describes an actor. `version` is that of its type, if known.
@@ -259,13 +241,5 @@ mod tests {
         assert!(error.to_string().contains("\n                ^\n"), "{error}");
         let long = parse_message(&format!("[\"{0}\" x \"{0}\"]", "é".repeat(100_000))).unwrap_err().to_string();
         assert!(long.len() < 400 && long.contains("é\" x \"é"), "{long}");
-    }
-
-    #[test]
-    fn a_message_too_large_is_told_which_slots_would_take_it() {
-        let text = too_large("a.b", 61, 60);
-        assert!(text.contains("takes 61 bytes") && text.contains("at most 60"), "{text}");
-        assert!(text.contains("queues.slot_bytes to 256"), "{text}");
-        assert!(too_large("a.b", 4_000, 60).contains("smaller"));
     }
 }

@@ -21,7 +21,6 @@ pub struct Session {
     /// The counters in these date from the session's start.
     pub types: Vec<ActorType>,
     pub names: TypeNames,
-    payload_bytes_max: u32,
     /// The number of [stops](Session::stops) before the last probe of the types.
     pub(super) stops_at_probe: AtomicU64,
 }
@@ -38,8 +37,8 @@ impl Session {
     /// Connects with the layouts of these types.
     pub async fn with_types(options: &Options, types: Vec<ActorType>) -> Result<Session, Error> {
         let client = Client::connect(Options { types: layouts(&types), ..options.clone() }).await?;
-        let (names, payload_bytes_max) = (type_names(&types), client.welcome().payload_bytes_max);
-        Ok(Session { client, types, names, payload_bytes_max, stops_at_probe: AtomicU64::new(0) })
+        let names = type_names(&types);
+        Ok(Session { client, types, names, stops_at_probe: AtomicU64::new(0) })
     }
 
     pub(super) fn stops(&self) -> u64 {
@@ -56,7 +55,7 @@ impl Session {
     }
 
     pub fn encode(&self, of: &ActorType, key: &FullKey, message: &Value) -> Result<Vec<u8>, BadMessage> {
-        encode(of, key, message, &self.names, self.payload_bytes_max)
+        encode(of, key, message, &self.names)
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use ringhold_actor::id::{ActorId, Form};
-use ringhold_actor::message::{Inspected, payload_bytes_max};
+use ringhold_actor::message::Inspected;
 use ringhold_wire::wire::{ActorState, Code, Failed, Request, Response};
 
 use super::{Actors, moved, truncated_answer, unknown_type};
@@ -29,6 +29,8 @@ struct Location {
     /// The term of the device's host.
     term: u64,
     is_committed: bool,
+    /// How many bytes of a state one answer of that host has.
+    piece_bytes: usize,
 }
 
 impl Actors {
@@ -59,15 +61,17 @@ impl Actors {
     }
 
     async fn read(&self, id: ActorId, state_bytes: usize) -> Result<(Inspected, Vec<u8>), Failed> {
-        let piece_bytes = payload_bytes_max(self.router.slot_bytes as usize).saturating_sub(size_of::<Inspected>());
-        // Slots without room for a piece give an error.
-        if state_bytes <= piece_bytes || piece_bytes == 0 {
-            let (_, payload) = self.send(id, None, 0).await?.answer().await?;
-            let (about, bytes) = Inspected::split(&payload).ok_or_else(truncated_answer)?;
-            return if bytes.len() == state_bytes { Ok((about, bytes.to_vec())) } else { Err(truncated_answer()) };
-        }
         for _ in 0..ATTEMPTS {
-            let location = self.locate(id)?;
+            let location @ Location { piece_bytes, .. } = self.locate(id)?;
+            // Slots without room for a piece give an error.
+            if state_bytes <= piece_bytes || piece_bytes == 0 {
+                let (_, payload) = self.send(id, None, 0).await?.answer().await?;
+                let (about, bytes) = Inspected::split(&payload).ok_or_else(truncated_answer)?;
+                if bytes.len() == state_bytes {
+                    return Ok((about, bytes.to_vec()));
+                }
+                continue;
+            }
             let readers = self.readers.lock().entry((location.device, location.ring_pair)).or_default().clone();
             let turn = readers.lock().await;
             let read = self.read_pieces(id, state_bytes, piece_bytes).await?;
@@ -83,7 +87,7 @@ impl Actors {
         Err(Failed::new(Code::Unavailable, "cannot read the actor, because it keeps moving or restarting: try again"))
     }
 
-    /// Returns `None` if the pieces are not all from one copy.
+    /// Returns `None` if the pieces are not all from one copy, or are from a host with other slots.
     async fn read_pieces(
         &self,
         id: ActorId,
@@ -113,7 +117,7 @@ impl Actors {
             }
             state.extend_from_slice(bytes);
         }
-        first.filter(|_| state.len() == state_bytes).map(|about| Some((about, state))).ok_or_else(truncated_answer)
+        Ok(first.filter(|_| state.len() == state_bytes).map(|about| (about, state)))
     }
 
     fn locate(&self, id: ActorId) -> Result<Location, Failed> {
@@ -122,6 +126,7 @@ impl Actors {
         let link = dispatcher.link();
         // A shard that is moving has no ring pair. Its inspects wait until it has one.
         let ring_pair = link.ring_pair_of(id.key).unwrap_or(usize::MAX);
-        Ok(Location { device: device.index, ring_pair, term: link.term(), is_committed })
+        let piece_bytes = link.segment().shape().payload_bytes_max().saturating_sub(size_of::<Inspected>());
+        Ok(Location { device: device.index, ring_pair, term: link.term(), is_committed, piece_bytes })
     }
 }

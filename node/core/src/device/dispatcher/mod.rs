@@ -93,7 +93,7 @@ pub struct Dispatcher {
     pub memory: ActorMemory,
     link: Link,
     registry: Arc<Registry>,
-    /// Whether the replies of any type exceed a slot.
+    /// Whether the replies of any type are too large.
     has_large_replies: bool,
     /// Which device owns each shard.
     shards: Arc<Shards>,
@@ -343,7 +343,7 @@ impl Dispatcher {
         Admitted::Taken
     }
 
-    /// Returns the size of the reply to an ask, if it exceeds a slot. Such an ask is refused, because its handler could not answer.
+    /// Returns the size of the reply to an ask, if it is too large. Such an ask is refused, because its handler could not answer.
     pub(crate) fn oversized_reply_bytes(&self, ask: &Header) -> Option<usize> {
         let bytes = self.registry.get(ask.to().type_id).filter(|_| ask.is(Kind::Ask))?.reply_bytes;
         (bytes > self.link.segment().shape().payload_bytes_max()).then_some(bytes)

@@ -162,12 +162,12 @@ fn what_comes_again_waits_for_room_whatever_the_policy() {
 }
 
 #[test]
-fn what_no_slot_takes_is_a_dead_letter_and_holds_nothing_up() {
+fn a_message_that_is_too_large_is_a_dead_letter_and_holds_nothing_up() {
     for waits in [false, true] {
         let (_segment, mut dispatcher) = dispatcher(Overflow::DropOldest);
         let slots = if waits { SLOTS } else { 0 };
         (0..slots).for_each(|_| dispatcher.pass_on(&message(Kind::Tell, 0), &[], &mut vec![]));
-        let large = [7; 61];
+        let large = [7; 3_037];
         let header = Header::new(Kind::Tell, ActorId::new(TypeId(1), Key(1)), ActorId::default(), large.len(), Hlc(0));
         let mut letters = Vec::new();
         dispatcher.pass_on(&header, &large, &mut letters);
@@ -182,12 +182,12 @@ fn what_no_slot_takes_is_a_dead_letter_and_holds_nothing_up() {
 }
 
 #[test]
-fn a_start_gives_up_what_its_checkpoint_holds_that_no_slot_takes() {
+fn a_start_rejects_stored_messages_that_are_too_large() {
     let shards = Arc::new(Shards::of_devices(1));
     let retention = Retention { retained_bytes_max: 1 << 20, committed: Default::default(), epoch: 1 };
     let (_segment, mut dispatcher) = dispatcher_with(Overflow::Block, Some(retention), shards.clone());
     let mut out = Outcome::default();
-    for (kind, len) in [(Kind::Tell, 61), (Kind::Ask, 61), (Kind::Tell, 60)] {
+    for (kind, len) in [(Kind::Tell, 3_037), (Kind::Ask, 3_037), (Kind::Tell, 3_036)] {
         let header = Header::new(kind, ActorId::new(TypeId(1), Key(1)), client_id(3, 5), len, Hlc(1));
         let mut body = Vec::new();
         append(&mut body, &header, &vec![7; len]);
@@ -196,7 +196,10 @@ fn a_start_gives_up_what_its_checkpoint_holds_that_no_slot_takes() {
     let [Undelivered { payload, reason: Reason::TooLarge, .. }] = &out.letters[..] else {
         panic!("there is one letter")
     };
-    assert_eq!((payload.len(), dispatcher.unhandled()[&Reason::TooLarge], dispatcher.pending.asks.len()), (61, 2, 0));
+    assert_eq!(
+        (payload.len(), dispatcher.unhandled()[&Reason::TooLarge], dispatcher.pending.asks.len()),
+        (3_037, 2, 0)
+    );
     dispatcher.begin_term();
     dispatcher.let_in();
     assert_eq!((dispatcher.journal.unsent(), dispatcher.link().pushed(0)), (0, 1), "nothing waits behind them");

@@ -1,11 +1,13 @@
 //! Converts actors' records for a ring kernel, whose states are never [packed](ringhold_actor::schema::packed). Checkpoints and moves
-//! thus have the same records for every kind of device.
+//! thus have the same records for every kind of device. Also finds the room that stored messages need in its slots.
 
 use std::sync::Arc;
 
 use ringhold_actor::registry::Registry;
 use ringhold_kernels::checkpoint::{self, Record, Splitter, Stored};
+use ringhold_storage::checkpoints::{self, Checkpoints};
 
+use super::former::Conversion;
 use crate::device::hosts::CheckpointError;
 
 /// Packs the states in the records that one ring pair sends.
@@ -66,4 +68,31 @@ pub(crate) fn push_unpacked(
             Ok(())
         }
     }
+}
+
+/// Returns the largest payload among the unsent output in a device's adoptions, and in its checkpoint if that has other layouts than
+/// the present ones. Replies and events keep the layout in which they were made.
+pub(crate) fn largest_output_bytes(
+    store: &Checkpoints,
+    device: &str,
+    epoch: u64,
+    registry: &Arc<Registry>,
+) -> Result<usize, checkpoints::Error> {
+    let mut largest = 0;
+    let mut see = |record: &Record<'_>| {
+        if let Record::Out { payload, .. } = record {
+            largest = largest.max(payload.len());
+        }
+    };
+    if Conversion::of(store, device, epoch, registry, u64::MAX)?.is_needed() {
+        store.visit_without_actors::<checkpoints::Error>(device, epoch, |_, record, _| {
+            see(&record);
+            Ok(())
+        })?;
+    }
+    for (_, adoption) in store.adoptions_after(device, 0)? {
+        // The restore reports invalid records.
+        checkpoint::records(&adoption).map_while(Result::ok).for_each(|record| see(&record));
+    }
+    Ok(largest)
 }

@@ -45,19 +45,16 @@ pub trait Loader: Send + Sync {
 pub struct Loaded {
     pub registry: Arc<Registry>,
     pub actors: config::Actors,
-    pub slot_bytes: u32,
 }
 
 impl Loaded {
     pub fn new(registry: Arc<Registry>, config: &Config) -> Loaded {
-        Loaded { registry, actors: config.actors.clone(), slot_bytes: config.queues.slot_bytes }
+        Loaded { registry, actors: config.actors.clone() }
     }
 
     /// Returns a node's configuration for these types.
     fn configure(&self, config: &Config) -> Config {
-        let mut config = Config { actors: self.actors.clone(), ..config.clone() };
-        config.queues.slot_bytes = self.slot_bytes;
-        config
+        Config { actors: self.actors.clone(), ..config.clone() }
     }
 
     /// Returns the [`source_id`] of the types, which is empty without a source file.
