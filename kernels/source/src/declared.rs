@@ -63,7 +63,8 @@ fn one(actor: &Module, problems: &mut Problems) -> Declared {
     let event_bytes = actor.emits().then(|| event::payload_bytes(schema.reply.size(), actor.key.bytes() as usize));
     if let Some(bytes) = event_bytes.filter(|bytes| *bytes > PAYLOAD_BYTES_MAX) {
         let message = format!(
-            "the events take {bytes} bytes, and the limit is {PAYLOAD_BYTES_MAX}: make the largest reply smaller"
+            "the events take {bytes} bytes, and the limit is {PAYLOAD_BYTES_MAX}: make the largest reply smaller. An event also has its \
+             key's text, and 12 more bytes"
         );
         problems.at(actor.enums[actor.reply].ident.span(), message);
     }

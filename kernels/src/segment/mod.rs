@@ -98,6 +98,8 @@ pub struct Shape {
     pub types: u32,
     /// A power of two from 64 to 4096. On a CPU, longer messages lie beside their slots.
     pub slot_bytes: u32,
+    /// The largest payload on a CPU, at most [`PAYLOAD_BYTES_MAX`].
+    pub long_bytes_max: u32,
     /// A power of two, at most [`RING_SLOTS_MAX`]; the same for `egress_slots` and `inbox_slots`.
     pub ingress_slots: u32,
     /// The slots of each egress ring.
@@ -126,6 +128,7 @@ impl Default for Shape {
             framing: Framing::Slots as u32,
             types: 1,
             slot_bytes: 128,
+            long_bytes_max: PAYLOAD_BYTES_MAX as u32,
             ingress_slots: 16_384,
             egress_slots: 16_384,
             inbox_slots: 16_384,
@@ -167,7 +170,7 @@ pub enum Error {
 impl Shape {
     /// Returns the largest payload that a message may have here.
     pub fn payload_bytes_max(&self) -> usize {
-        if self.is_ring_kernel() { payload_bytes_max(self.slot_bytes as usize) } else { PAYLOAD_BYTES_MAX }
+        if self.is_ring_kernel() { payload_bytes_max(self.slot_bytes as usize) } else { self.long_bytes_max as usize }
     }
 
     /// Checks that all dimensions are within their limits.
@@ -184,6 +187,9 @@ impl Shape {
         ring("inbox slots", self.inbox_slots)?;
         if !self.slot_bytes.is_power_of_two() || !(64..=4096).contains(&self.slot_bytes) {
             return Err(Error::Shape("slot bytes", "a power of two from 64 to 4096", self.slot_bytes));
+        }
+        if self.long_bytes_max as usize > PAYLOAD_BYTES_MAX {
+            return Err(Error::Shape("largest payload", "at most 3,036", self.long_bytes_max));
         }
         if !(1..=WORKERS_MAX as u32).contains(&self.workers) {
             return Err(Error::Shape("workers", "1 to 1024", self.workers));

@@ -7,6 +7,7 @@ use super::{DeadLetterCommand, Globals, LetterArgs, WhichLetters, connect};
 use crate::client::admin::{Admin, DeadLetterList, LetterFilter, ListedLetter};
 use crate::client::dynamic::{DecodedLetter, letter_filter, parse_reason};
 use crate::exit::{self, Failure};
+use ringhold_actor::suggest::excerpt;
 use ringhold_node::runtime::time::utc;
 
 pub fn run(command: &DeadLetterCommand, globals: &Globals, output: Output) -> Result<u8, Failure> {
@@ -133,7 +134,7 @@ fn list_text(found: &DeadLetterList, decoded: &[DecodedLetter], is_filtered: boo
             utc(listed.letter.at_us),
             decoded.from.clone(),
             decoded.to.clone(),
-            decoded.message.clone(),
+            excerpt(&decoded.message).into(),
             decoded.why.clone(),
         ]);
     }

@@ -1,7 +1,7 @@
 //! Reading an actor's state from outside, in pieces that fit a message.
 
 use ringhold_actor::id::ActorId;
-use ringhold_actor::message::{Header, Inspected, Kind, PAYLOAD_BYTES_MAX, Reason};
+use ringhold_actor::message::{Header, Inspected, Kind, Reason};
 
 use super::{Worker, scratch};
 
@@ -18,7 +18,10 @@ impl Worker {
         let Some(slot) = self.table.find(header.to()) else {
             return self.send_error(header, Reason::NoActor, &[]);
         };
-        let room = PAYLOAD_BYTES_MAX - size_of::<Inspected>();
+        // The smallest slots cannot even hold the description of a state.
+        let Some(room) = self.segment.shape().payload_bytes_max().checked_sub(size_of::<Inspected>()) else {
+            return self.send_error(header, Reason::TooLarge, &[]);
+        };
         // SAFETY: the slot came from the table just now.
         let held = unsafe { slot.as_ref() };
         let actor = &self.registry.types()[held.type_index as usize];

@@ -182,7 +182,7 @@ impl Config {
         let slots = PowerOfTwo::new(16, 1 << 20);
         v.section(
             "queues",
-            "The queues of each device. A queue takes its slots times slot_bytes of memory. Full queues slow \
+            "The queues of each device. A queue takes the memory of its slots, and on a CPU also that of longer messages. Full queues slow \
              clients down, or do what `overflow` says. Messages between actors that find no room wait in ordinary \
              memory.",
         );

@@ -122,6 +122,11 @@ impl DeviceFactory {
             }
             backends.push(backend);
         }
+        // A GPU must be able to restore every message that its fallback has accepted.
+        let least = backends.iter().map(|backend| backend.shape.payload_bytes_max()).min().expect("there is a backend");
+        for backend in &mut backends {
+            backend.shape.long_bytes_max = least as u32;
+        }
         backends[0].is_tentative = is_tentative;
         backends[0].unusable = planned.unusable.clone();
         let copies = keeps.as_ref().and_then(|(options, _)| options.copies.clone());

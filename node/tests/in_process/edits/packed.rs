@@ -54,6 +54,10 @@ pub mod wider_cart {
         Read,
     }
 
+    pub enum Reply {
+        Has { lines: u32 },
+    }
+
     pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
 
     pub mod v1 {
@@ -119,6 +123,16 @@ async fn carts_keep_their_lines_through_moves_a_backup_and_a_new_version() {
     let contents = fetch(&client, PATIENCE, &at, &mut |_, _| ()).await.unwrap();
     let bytes: u64 = contents.devices.iter().map(|device| device.bytes).sum();
     assert!(bytes < CARTS * cart::State::SIZE as u64 / 10, "{bytes}");
+
+    let gpu = node.router().devices()[1].clone();
+    gpu.leave_backend().unwrap();
+    let shape = async || *gpu.dispatcher.lock().link().segment().shape();
+    eventually("the fallback serves", shape, |shape| !shape.is_ring_kernel()).await;
+    assert_eq!(shape().await.payload_bytes_max(), 60, "it accepts no message that the ring kernel could not restore");
+    for key in 1..20 {
+        assert_eq!(client.ask(Key(key), add(key, 0)).await.unwrap(), cart::Reply::Has { lines: 3 });
+    }
+    drop(gpu);
     client.close().await.unwrap();
     node.drain().await;
 

@@ -195,7 +195,7 @@ fn the_upgrade_check_finds_timers_for_a_type_without_actors() {
 
 #[test]
 #[ignore = "slow"]
-fn timers_of_a_removed_message_become_durable_letters_even_if_they_fill_a_slot() {
+fn timers_of_a_removed_message_become_durable_letters_even_if_they_have_the_largest_size() {
     let source = |version: &str, messages: &str, arms: &str, former: &str| {
         format!(
             "#[ringhold::actor{version}]
@@ -211,9 +211,9 @@ fn timers_of_a_removed_message_become_durable_letters_even_if_they_fill_a_slot()
             }}"
         )
     };
-    let ring = "Ring { parts: [u32; 14] }";
-    let arms = "Message::Set => ctx.send_after(86_400_000_000, ctx.id(), Message::Ring { parts: [3; 14] }),
-        Message::Ring { parts } => state.sum += parts[13],";
+    let ring = "Ring { parts: [u32; 758] }";
+    let arms = "Message::Set => ctx.send_after(86_400_000_000, ctx.id(), Message::Ring { parts: [3; 758] }),
+        Message::Ring { parts } => state.sum += parts[757],";
     let first = source("", ring, arms, "");
     let former = format!("#[retired] pub mod v1 {{ pub enum Message {{ Set, {ring} }} }}");
     let second = source("(version = 2)", "", "Message::Set => {}", &former);
@@ -230,7 +230,7 @@ fn timers_of_a_removed_message_become_durable_letters_even_if_they_fill_a_slot()
     node.stop();
     let node = start(&second);
     let listed = testkit::until("three letters", || Some(letters(&node)).filter(|list| list["matching"] == 3));
-    assert_eq!(listed["letters"][0]["message"], json!({"Ring": {"parts": vec![3; 14]}}));
+    assert_eq!(listed["letters"][0]["message"], json!({"Ring": {"parts": vec![3; 758]}}));
     ringhold(&node, &["deadletter", "retry", "--all", "--yes"]).ends(1);
     node.kill();
     let node = start(&third);

@@ -184,9 +184,10 @@ impl FormerTypes {
         let (mut header, payload) = match converted {
             Ok(payload) => (header.without_reason(), payload),
             Err(why) => {
-                tracing::warn!("cannot convert a reply to a layout that the client can read: {why}");
+                const FAILURE: &str = "cannot convert a reply to a layout that the client can read";
+                tracing::warn!("{FAILURE}: {why}");
                 // `malformed` would tell the client that no handler has run.
-                (header.with_kind(Kind::Error).with_reason(Reason::NoReply), Vec::new())
+                (header.with_kind(Kind::Error).with_reason(Reason::NoReply), FAILURE.into())
             }
         };
         header.len = payload.len() as u16;

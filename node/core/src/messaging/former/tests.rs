@@ -261,7 +261,8 @@ fn a_reply_whose_mark_fits_several_versions_is_refused() {
     let reply = aged::v128::Reply::Is { right: 1, left: 2 }.to_bytes();
     let header = Header::new(Kind::Reply, client_id(7, 1), aged::id(1u64), reply.len(), Hlc(1)).of_version(128);
     let client = FormerTypes::of([].into_iter(), &Node::of::<aged::Actor>().registry);
-    assert_eq!(client.reply(&header, &reply).unwrap().0.reason(), Some(Reason::NoReply));
+    let (error, text) = client.reply(&header, &reply).unwrap();
+    assert!(error.reason() == Some(Reason::NoReply) && text.starts_with(b"cannot convert a reply"));
 }
 
 #[ringhold::actor(name = "price")]
