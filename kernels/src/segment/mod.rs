@@ -336,7 +336,6 @@ struct Head {
     version: u32,
     _zero: u32,
     shape: Shape,
-    _spare: u32,
     /// [`Registry::layout_hash`](ringhold_actor::registry::Registry::layout_hash) of the node.
     registry_hash: u64,
 }
@@ -369,7 +368,7 @@ impl Segment {
         let segment = Segment { base: map(&fd, bytes)?, shape, fd };
         // SAFETY: the segment is not shared yet, and the head lies in its first page.
         unsafe {
-            let head = Head { magic: MAGIC, version: VERSION, _zero: 0, shape, _spare: 0, registry_hash };
+            let head = Head { magic: MAGIC, version: VERSION, _zero: 0, shape, registry_hash };
             segment.base.cast::<Head>().write(head);
         }
         segment.set_owners(owners);
