@@ -67,7 +67,7 @@ def test_a_fault_names_the_annotation_that_keeps_the_data(load, capfd):
     module = load(BOARD)
     with ringhold.start(actors=[module.Board], timeout=120) as cluster:
         note = capfd.readouterr().err
-        assert "`scores`: 64 entries, 64 bytes of text" in note and "4,096 bytes" in note
+        assert "`scores`: 64 entries, 64 bytes of text" in note and "up to 15,416 bytes" in note
         causes = overflows(board := cluster.actors(module.Board)["a"])
         assert causes == overflows(ringhold.testing.Cluster().actors(module.Board)["a"])
         assert causes["score"] == (
