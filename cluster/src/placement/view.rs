@@ -32,6 +32,6 @@ impl View {
 pub struct DeviceLoad {
     /// The messages that the device handles per second.
     pub per_second: Option<u64>,
-    /// The memory that the device's actors use.
+    /// The memory that the device's actors use, or would use on a GPU if that is more.
     pub memory_used_bytes: Option<u64>,
 }

@@ -9,8 +9,11 @@ use std::ptr::NonNull;
 
 use ringhold_actor::message::{HEADER_BYTES, Header};
 
-/// The size of the ring of bytes beside each ring of slots. Its pages take memory only once they are used.
-pub(super) const RING_BYTES: usize = 4 << 20;
+/// Returns the size of the ring of bytes beside a ring of slots, which is a power of two. It holds as many of the program's messages as
+/// the slots do. Its pages take memory only once they are used.
+pub(super) fn ring_bytes(slots: u32, long_slot_bytes: u32) -> usize {
+    (slots as usize * long_slot_bytes as usize).max(4 << 20)
+}
 
 /// Returns the room that a message takes outside its slot, in whole cache lines.
 pub(super) fn room(header: &Header) -> usize {
@@ -49,13 +52,13 @@ impl Occupied {
 
     /// Returns an offset with room for this many bytes, once the messages before `consumed` are forgotten. An empty ring starts over,
     /// so that light traffic uses only its first pages.
-    pub fn find(&mut self, consumed: u64, bytes: usize) -> Option<usize> {
+    pub fn find(&mut self, consumed: u64, bytes: usize, ring_bytes: usize) -> Option<usize> {
         while self.messages.pop_front_if(|(number, _)| *number < consumed).is_some() {}
         let (Some((_, oldest)), Some((_, newest))) = (self.messages.front(), self.messages.back()) else {
             return Some(0);
         };
         let has_wrapped = newest.start < oldest.start;
-        if newest.end + bytes <= if has_wrapped { oldest.start } else { RING_BYTES } {
+        if newest.end + bytes <= if has_wrapped { oldest.start } else { ring_bytes } {
             return Some(newest.end);
         }
         (!has_wrapped && bytes <= oldest.start).then_some(0)
@@ -116,6 +119,27 @@ mod tests {
             reader.publish();
         }
         assert!(full > 3 && reader.taken() > 30_000, "{full} and {}", reader.taken());
+    }
+
+    #[test]
+    fn a_ring_holds_as_many_long_messages_as_it_has_slots() {
+        let shape = Shape { long_slot_bytes: 4_096, ingress_slots: 2_048, egress_slots: 4_096, ..Shape::default() };
+        let segment = Segment::create(shape, 0, &Owners::all_here(1)).unwrap();
+        let mut writers = [segment.ingress(0), segment.egress(0)].map(Producer::attach);
+        let mut readers = [segment.ingress(0), segment.egress(0)].map(Consumer::attach);
+        // Every seventh message has the largest size.
+        let number = |ring: usize, at: u64| 4 + 7 * (ring as u64 * 10_000 + at);
+        for (ring, writer) in writers.iter_mut().enumerate() {
+            while let (header, payload) = message(number(ring, writer.pushed()))
+                && writer.push(&header, &payload)
+            {}
+            assert_eq!(writer.pushed(), writer.capacity());
+        }
+        for (ring, reader) in readers.iter_mut().enumerate() {
+            for at in 0..writers[ring].pushed() {
+                reader.next(|header| check(header, number(ring, at))).unwrap();
+            }
+        }
     }
 
     #[test]

@@ -100,6 +100,8 @@ pub struct Shape {
     pub slot_bytes: u32,
     /// The largest payload on a CPU, at most [`PAYLOAD_BYTES_MAX`].
     pub long_bytes_max: u32,
+    /// On a CPU, the room for a long message beside each slot of the segment's rings, with the same rule as `slot_bytes`.
+    pub long_slot_bytes: u32,
     /// A power of two, at most [`RING_SLOTS_MAX`]; the same for `egress_slots` and `inbox_slots`.
     pub ingress_slots: u32,
     /// The slots of each egress ring.
@@ -129,6 +131,7 @@ impl Default for Shape {
             types: 1,
             slot_bytes: 128,
             long_bytes_max: PAYLOAD_BYTES_MAX as u32,
+            long_slot_bytes: 128,
             ingress_slots: 16_384,
             egress_slots: 16_384,
             inbox_slots: 16_384,
@@ -185,8 +188,10 @@ impl Shape {
         ring("ingress slots", self.ingress_slots)?;
         ring("egress slots", self.egress_slots)?;
         ring("inbox slots", self.inbox_slots)?;
-        if !self.slot_bytes.is_power_of_two() || !(64..=4096).contains(&self.slot_bytes) {
-            return Err(Error::Shape("slot bytes", "a power of two from 64 to 4096", self.slot_bytes));
+        for bytes in [self.slot_bytes, self.long_slot_bytes] {
+            if !bytes.is_power_of_two() || !(64..=4096).contains(&bytes) {
+                return Err(Error::Shape("slot bytes", "a power of two from 64 to 4096", bytes));
+            }
         }
         if self.long_bytes_max as usize > PAYLOAD_BYTES_MAX {
             return Err(Error::Shape("largest payload", "at most 3,036", self.long_bytes_max));
@@ -296,9 +301,14 @@ impl Shape {
         first + worker * (self.types as usize * size_of::<AtomicU64>()).next_multiple_of(128)
     }
 
+    /// Ring pair `n` has the rings `2n` and `2n + 1`.
     fn long_offset(&self, ring: usize) -> usize {
         let rings = if self.is_ring_kernel() { 0 } else { ring };
-        self.block_bytes_offset(self.workers as usize).next_multiple_of(PAGE) + rings * long::RING_BYTES
+        let [ingress, egress] =
+            [self.ingress_slots, self.egress_slots].map(|slots| long::ring_bytes(slots, self.long_slot_bytes));
+        self.block_bytes_offset(self.workers as usize).next_multiple_of(PAGE)
+            + rings.div_ceil(2) * ingress
+            + rings / 2 * egress
     }
 
     /// Returns the size of the whole segment.
@@ -334,7 +344,6 @@ pub(crate) struct Offsets {
 struct Head {
     magic: u64,
     version: u32,
-    _zero: u32,
     shape: Shape,
     /// [`Registry::layout_hash`](ringhold_actor::registry::Registry::layout_hash) of the node.
     registry_hash: u64,
@@ -368,7 +377,7 @@ impl Segment {
         let segment = Segment { base: map(&fd, bytes)?, shape, fd };
         // SAFETY: the segment is not shared yet, and the head lies in its first page.
         unsafe {
-            let head = Head { magic: MAGIC, version: VERSION, _zero: 0, shape, registry_hash };
+            let head = Head { magic: MAGIC, version: VERSION, shape, registry_hash };
             segment.base.cast::<Head>().write(head);
         }
         segment.set_owners(owners);
@@ -603,9 +612,10 @@ impl Segment {
     ) -> SegmentRing {
         // SAFETY: the shape was checked against the mapping's length, so the ring's slots and bytes lie inside it.
         let (base, long) = unsafe { (self.base.add(offset), self.base.add(self.shape.long_offset(number))) };
+        let long_bytes = long::ring_bytes(slots, self.shape.long_slot_bytes);
         let slots = Slots { base, capacity: slots as u64, slot_bytes: self.shape.slot_bytes as usize };
         let flits = self.shape.is_ring_kernel();
-        SegmentRing { slots, consumed, flits, long, occupied: None, _segment: self.clone() }
+        SegmentRing { slots, consumed, flits, long, long_bytes, occupied: None, _segment: self.clone() }
     }
 
     /// Returns the counters of a ring pair's staging rings.

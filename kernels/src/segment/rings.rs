@@ -55,6 +55,7 @@ pub struct SegmentRing {
     pub(super) flits: bool,
     /// The ring of bytes for [long] messages. A ring with flits has none.
     pub(super) long: NonNull<u8>,
+    pub(super) long_bytes: usize,
     /// Exists once this end has written a long message.
     pub(super) occupied: Option<Occupied>,
     pub(super) _segment: Arc<Segment>,
@@ -83,7 +84,7 @@ impl SegmentRing {
             }
             occupied
         });
-        let Some(offset) = occupied.find(consumed, long::room(header)) else { return false };
+        let Some(offset) = occupied.find(consumed, long::room(header), self.long_bytes) else { return false };
         occupied.push(index, offset..offset + long::room(header));
         // SAFETY: these bytes lie within the ring, and no unconsumed message has them.
         unsafe { long::write(self.long.add(offset).cast(), header, payload) };
@@ -115,7 +116,7 @@ impl Memory for SegmentRing {
             && let Some(offset) = self.slots.long_place(slot)
         {
             // SAFETY: the remainder lies within the ring of bytes.
-            return f(unsafe { self.long.add(offset % long::RING_BYTES) }.cast());
+            return f(unsafe { self.long.add(offset & (self.long_bytes - 1)) }.cast());
         }
         self.with_slot(slot, f)
     }

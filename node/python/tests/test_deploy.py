@@ -446,6 +446,30 @@ def test_deploy_needs_checkpoints_and_the_configuration_must_fit(load):
         assert cluster.actors(counter)[1].add(1) == 1
 
 
+def test_a_deploy_counts_the_growth_of_stored_items_but_not_of_capacities(load):
+    def shelf(capacity, field=""):
+        source = f"""
+@dataclasses.dataclass
+class Book:
+    number: int
+    {field}
+class Shelf(ringhold.Actor):
+    books: Annotated[list[Book], {capacity}]
+    def fill(self) -> None:
+        for number in range(50):
+            self.books.append(Book(number))
+"""
+        return load(source).Shelf
+
+    with ringhold.start(actors=shelf(100), config={"limits": {"memory_bytes": 2**30}}, timeout=120) as cluster:
+        cluster.actors("shelf").tell_many(range(20_000), "Fill")
+        cluster.snapshot().close()
+        wide = "; ".join(f"page{number}: int = 1" for number in range(100))
+        with pytest.raises(ringhold.Overloaded, match=r"would take \d{3,} MiB"):
+            cluster.deploy(shelf(100, wide))
+        assert len(cluster.deploy(shelf(4_000))[7].books) == 50
+
+
 TYPES = """
 class Few(enum.Enum):
     A = 1

@@ -14,7 +14,7 @@ use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated::{Host, Program};
 use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::{STOP_AT_ONCE, Segment};
-use ringhold_node::device::host::{DeviceBells, DeviceHost, Devices, NotifyBell, RealDevices};
+use ringhold_node::device::host::{DeviceBells, DeviceHost, Devices, NotifyBell, Planned, RealDevices};
 use ringhold_node::device::supervisor::Over;
 use ringhold_wire::network::BoxFuture;
 
@@ -26,6 +26,15 @@ pub struct RingDevices {
 }
 
 impl Devices for RingDevices {
+    fn plan(&self, devices: &config::Devices) -> Result<Vec<Planned>, ringhold_node::device::Error> {
+        let planned = |device: &config::Device| {
+            let cpu = config::Device { kind: DeviceKind::Cpu, ..device.clone() };
+            let fallbacks = (device.fallback == config::Fallback::Cpu).then_some(cpu).into_iter().collect();
+            Planned { device: device.clone(), unusable: None, fallbacks, place: Default::default() }
+        };
+        Ok(devices.0.iter().map(planned).collect())
+    }
+
     fn host(
         &self,
         config: &config::Device,

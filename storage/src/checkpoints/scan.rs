@@ -1,6 +1,7 @@
 //! Reads the actors of one type from a checkpoint, a chunk at a time and in bounded memory, while the device keeps
 //! running.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ringhold_actor::id::{Key, TypeId};
@@ -63,7 +64,15 @@ impl Chain {
     }
 
     pub(super) fn scan_of(&self, type_id: TypeId, keys: Keys) -> Scan {
-        Scan { chain: self.clone(), type_id, keys, merge: None, layout_hashes: Vec::new() }
+        Scan {
+            chain: self.clone(),
+            type_id,
+            keys,
+            merge: None,
+            layouts: Vec::new(),
+            held: VecDeque::new(),
+            owed_bytes: 0,
+        }
     }
 
     /// Reads the metadata of a type in one of the checkpoints.
@@ -79,8 +88,25 @@ pub struct Scan {
     keys: Keys,
     /// Created by the first step.
     merge: Option<Box<Merge>>,
-    /// The type's layout hash in each checkpoint, once it has been looked up.
-    layout_hashes: Vec<Option<u64>>,
+    /// The type's layout hash and the size of its state in each checkpoint, once they have been looked up.
+    layouts: Vec<Option<(u64, usize)>>,
+    /// Packed actors that have been read, but are left for later steps.
+    held: VecDeque<Held>,
+    /// The size of the layouts of the packed actors that have been reported, less [`UNPACKED_STEP_BYTES`] for each step.
+    owed_bytes: usize,
+}
+
+/// A chunk can have hundreds of packed actors, each of which its reader unpacks. A step reports only about this much of their layouts,
+/// and empty steps follow a larger state. The number of steps thus bounds a reader's time and memory.
+const UNPACKED_STEP_BYTES: usize = 256 << 10;
+
+struct Held {
+    key: Key,
+    handled: u64,
+    faults: u32,
+    packed: Box<[u8]>,
+    layout_hash: u64,
+    state_bytes: usize,
 }
 
 impl Scan {
@@ -89,7 +115,17 @@ impl Scan {
     /// # Errors
     /// If the checkpoint is damaged, or the disk fails.
     pub fn step(&mut self, mut each: impl FnMut(Seen<'_>)) -> Result<bool, Error> {
-        let Scan { chain, type_id, keys, merge, layout_hashes } = self;
+        let Scan { chain, type_id, keys, merge, layouts, held, owed_bytes } = self;
+        *owed_bytes = owed_bytes.saturating_sub(UNPACKED_STEP_BYTES);
+        if !held.is_empty() || *owed_bytes >= UNPACKED_STEP_BYTES {
+            while *owed_bytes < UNPACKED_STEP_BYTES
+                && let Some(Held { key, handled, faults, packed, layout_hash, state_bytes }) = held.pop_front()
+            {
+                *owed_bytes += state_bytes;
+                each(Seen::Actor { key, handled, faults, state: Stored::Packed(&packed), layout_hash });
+            }
+            return Ok(true);
+        }
         let has_snapshot = chain.manifests.last().is_some_and(|oldest| oldest.base.is_none());
         let merge = match merge {
             Some(merge) => merge,
@@ -99,7 +135,7 @@ impl Scan {
                 if has_snapshot && chain.type_at(count - 1, *type_id)?.is_none_or(|of| of.actors == 0) {
                     count -= 1;
                 }
-                layout_hashes.resize(count, None);
+                layouts.resize(count, None);
                 merge.insert(Box::new(Merge::new(
                     chain.manifests[..count].into(),
                     Wanted::Type(*type_id),
@@ -110,10 +146,27 @@ impl Scan {
         merge.step(&chain.store, |Origin { age, .. }, record, _| {
             match *record {
                 Record::Actor { id, handled, faults, state } => {
-                    let layout_hash = match &mut layout_hashes[age] {
+                    let (layout_hash, state_bytes) = match &mut layouts[age] {
                         Some(known) => *known,
-                        unknown => *unknown.insert(chain.type_at(age, *type_id)?.map_or(0, |of| of.layout_hash)),
+                        unknown => {
+                            let of = chain.type_at(age, *type_id)?;
+                            *unknown.insert(of.map_or((0, 0), |of| (of.layout_hash, of.state_bytes as usize)))
+                        }
                     };
+                    if let Stored::Packed(packed) = state {
+                        if *owed_bytes >= UNPACKED_STEP_BYTES {
+                            held.push_back(Held {
+                                key: id.key,
+                                handled,
+                                faults,
+                                packed: packed.into(),
+                                layout_hash,
+                                state_bytes,
+                            });
+                            return Ok(());
+                        }
+                        *owed_bytes += state_bytes;
+                    }
                     each(Seen::Actor { key: id.key, handled, faults, state, layout_hash });
                 }
                 Record::Removed { id } if !has_snapshot => each(Seen::Removed(id.key)),

@@ -415,7 +415,7 @@ pub struct Load {
     pub movable: bool,
     /// Messages that it handles per second.
     pub per_second: u64,
-    /// The memory that its actors use.
+    /// The memory that its actors use, or would use on a GPU if that is more.
     pub memory_bytes: u64,
     /// Messages per second of the shards that are busier than its others, if known.
     pub shards: Vec<(u32, u64)>,

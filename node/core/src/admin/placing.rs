@@ -251,11 +251,12 @@ impl Admin {
         let stops = self.router.draining.load(SeqCst);
         let load = |device: &Arc<Device>| {
             let status = device.status();
+            let unpacked_bytes = device.dispatcher.lock().unpacked_bytes();
             Load {
                 device: device.number,
                 movable: !stops && status.state == DeviceState::Running && makes_checkpoints(&status),
                 per_second: status.handled_per_s,
-                memory_bytes: status.memory_bytes,
+                memory_bytes: status.memory_bytes.max(unpacked_bytes),
                 shards: busier(
                     status.handled_per_s,
                     &self.router.shards().owned_by(device.index),

@@ -259,11 +259,11 @@ pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: us
         DeviceKind::Cuda => (budget::ring_pairs(workers), Framing::Flits),
         DeviceKind::Emulated => (workers.min(EMULATED_RING_PAIRS_MAX), Framing::Flits),
     };
+    let long_slot_bytes = registry.slot_bytes(queues.slot_bytes);
     let (slot_bytes, inbox_slots) = match framing {
         Framing::Slots => (queues.slot_bytes, queues.inbox_slots),
         Framing::Flits => {
-            let slot_bytes = registry.slot_bytes(queues.slot_bytes);
-            (slot_bytes, budget::inbox_slots(queues.inbox_slots, slot_bytes, queues.batch_messages))
+            (long_slot_bytes, budget::inbox_slots(queues.inbox_slots, long_slot_bytes, queues.batch_messages))
         }
     };
     Shape {
@@ -272,6 +272,7 @@ pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: us
         framing: framing as u32,
         types: registry.types().len() as u32,
         slot_bytes,
+        long_slot_bytes,
         ingress_slots: queues.ingress_slots,
         egress_slots: queues.egress_slots,
         inbox_slots,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringhold::Key;
 use ringhold::backup::{fetch, verify};
 use ringhold::client::{Client, Code, Existing, ImportOptions};
-use ringhold::config::DeviceKind;
+use ringhold::config::{DeviceKind, Fallback};
 use ringhold_actor::actor::Actor;
 use ringhold_actor::outbox::SHARDS;
 use ringhold_actor::plain::Plain;
@@ -104,6 +104,7 @@ async fn carts_keep_their_lines_through_moves_a_backup_and_a_new_version() {
     let (authority, folder) = (authority(), tempfile::tempdir().unwrap());
     let mut setup = Setup::new(1, &authority, types![cart::Actor]);
     setup.config.devices = in_process(&[DeviceKind::Cpu, DeviceKind::Emulated], 1);
+    setup.config.devices.0[1].fallback = Fallback::Cpu;
     setup.devices = Arc::new(RingDevices::default());
     let node = setup.start_member(None).await;
     let client = Client::connect(options(&node, &authority, Role::Operator).with::<cart::Actor>()).await.unwrap();
@@ -193,5 +194,43 @@ async fn quotas_and_metrics_count_what_carts_hold() {
 
     let deleted = shop.delete_where(&schema, Some("lines.len > 3"), Some("shop"), PATIENCE).await.unwrap();
     assert_eq!(deleted.deleted, 2);
+    node.drain().await;
+}
+
+#[ringhold::actor]
+pub mod essay {
+    pub struct State {
+        pub words: Ring<u64, 16384>,
+    }
+
+    pub enum Message {
+        Add { word: u64 },
+    }
+
+    pub fn handle(state: &mut State, message: Message, _ctx: &mut Context) {
+        let Message::Add { word } = message;
+        state.words.push(word);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nearly_empty_states_of_a_large_layout_count_in_full_for_pages_and_placement() {
+    let authority = authority();
+    let mut setup = Setup::new(1, &authority, types![essay::Actor]);
+    setup.config.devices = in_process(&[DeviceKind::Cpu], 1);
+    let node = setup.start_member(None).await;
+    let client = Client::connect(options(&node, &authority, Role::Operator).with::<essay::Actor>()).await.unwrap();
+    // One chunk of the checkpoint has them all, and no response could.
+    client.tell_all(0..300u64, |word| essay::Message::Add { word }).await.unwrap();
+    let now = client.snapshot().await.unwrap();
+    let mut rows = now.table::<essay::Actor>().rows().unwrap();
+    let mut found = 0;
+    while let Some((key, essay)) = rows.next_with_key().await.unwrap() {
+        assert!(essay.state.words.iter().eq([&key.key.0]));
+        found += 1;
+    }
+    assert_eq!(found, 300);
+    assert!(node.router().devices()[0].dispatcher.lock().unpacked_bytes() > 300 * essay::State::SIZE as u64);
+    now.close().await;
     node.drain().await;
 }

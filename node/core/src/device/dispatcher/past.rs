@@ -3,11 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
+use ringhold_actor::registry::ActorType;
 use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::link::{Link, Reading, TimingCounts, TypeFigures};
 use ringhold_kernels::table::{SLOT_BYTES, slot_bytes};
 
 use super::{Dispatcher, Totals};
+
+fn unpacked_bytes(of: &ActorType) -> u64 {
+    (SLOT_BYTES + of.state_bytes.next_multiple_of(8)) as u64
+}
 
 /// The counters of the hosts that have exited.
 pub struct Past {
@@ -64,12 +69,22 @@ impl Dispatcher {
         let types = self.registry.types().iter().zip(self.link.type_counts()).enumerate();
         let bytes = types.map(|(index, (of, TypeFigures { actors, .. }))| {
             if segment.shape().is_ring_kernel() {
-                return actors * (SLOT_BYTES + of.state_bytes.next_multiple_of(8)) as u64;
+                return actors * unpacked_bytes(of);
             }
             let blocks = workers.clone().map(|worker| segment.block_bytes(worker)[index].load(Relaxed));
             actors * slot_bytes(of) as u64 + blocks.sum::<u64>()
         });
         bytes.collect()
+    }
+
+    /// Returns the memory that the device's actors would need in a ring kernel, apart from its index.
+    pub fn unpacked_bytes(&self) -> u64 {
+        self.registry
+            .types()
+            .iter()
+            .zip(self.link.type_counts())
+            .map(|(of, counts)| counts.actors * unpacked_bytes(of))
+            .sum()
     }
 
     /// Returns the sums of [`Dispatcher::type_counts`] over the `committed` types, and over the `fast` ones.

@@ -80,7 +80,8 @@ fn a_client_gets_replies_as_it_knows_them_whoever_answers_and_whichever_version_
     let of_then = reply(price, &dimes).of_version(2);
     assert_eq!(told(&client(2), of_then, &dimes), (Kind::Reply, dimes.clone()));
     assert_eq!(told(&client(1), of_then, &dimes), (Kind::Reply, dollars.clone()));
-    assert_eq!(told(&FormerTypes::default(), of_then, &dimes), (Kind::Error, Vec::new()));
+    let failure = b"cannot convert a reply to a layout that the client can read".to_vec();
+    assert_eq!(told(&FormerTypes::default(), of_then, &dimes), (Kind::Error, failure));
 
     // Another actor answers for the one that was asked.
     let client = client(1);

@@ -9,6 +9,7 @@
 //! | stopping together with the other nodes | `switch.rs` |
 //! | staying in the cluster without devices | `standby.rs` |
 
+mod growth;
 mod misfits;
 mod phase;
 mod prepare;

@@ -7,20 +7,20 @@ use std::time::Duration;
 use ringhold_actor::registry::{Registry, SourceText};
 use ringhold_actor::schema::Type;
 use ringhold_actor::schema::lineage::{Edits, Lineage};
-use ringhold_actor::schema::packed::Packing;
 use ringhold_cluster::jobs::{Jobs, on};
 use ringhold_cluster::state::{NewRevision, Retraction, State, pack_lineage, unpack_lineage};
-use ringhold_kernels::table::slot_bytes;
 use ringhold_storage::checkpoints::{self, Checkpoints, replica_name};
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::program::{NodeProgress, RevisionSource, Unconverted};
-use ringhold_wire::wire::{ActorType, Code, Failed};
+use ringhold_wire::wire::{Code, Failed};
 use tokio::time::{Instant, sleep};
 
+use super::growth::{self, Running, Sample};
 use super::phase::Phase;
 use super::{Deployer, misfits};
 use crate::admin::deploy::{losses, stored_plan};
 use crate::config::Config;
+use crate::device::Device;
 use crate::device::cuda::sharers;
 use crate::device::host::{Devices, Kernel, Planned, workers};
 use crate::device::sharing::Sharing;
@@ -123,12 +123,15 @@ impl Preparer {
         if let Some(router) = self.router().filter(|router| may_lose_actors(&router.registry, &registry)) {
             await_checkpoints(&router).await;
         }
-        let (mut unloadable, misfits) = self.check_checkpoints(self.store()?, &registry).await?;
+        let (mut unloadable, misfits, samples) = self.check_checkpoints(self.store()?, &registry).await?;
         let mut actors = BTreeMap::new();
         let running = self.router().map(|router| actor_types(&router)).unwrap_or_default();
         if let Some(router) = self.router() {
             let limit_bytes = config.limits.memory_bytes.unwrap_or_else(memory::total_bytes);
-            check_memory(&running, &type_bytes(&router), &registry, limit_bytes)?;
+            let is_ring_kernel =
+                |device: &Arc<Device>| device.dispatcher.lock().link().segment().shape().is_ring_kernel();
+            let (bytes, is_unpacked) = (&type_bytes(&router), router.routes.present().any(is_ring_kernel));
+            growth::check(&Running { types: &running, bytes, is_unpacked }, &registry, &samples, limit_bytes)?;
         }
         for of in running.into_iter().filter(|of| of.actors > 0) {
             // A device may not have made a checkpoint in its present layouts yet.
@@ -151,7 +154,7 @@ impl Preparer {
         if !may_lose_actors(&running.registry, &next) {
             return None;
         }
-        let (unloadable, misfits) = self.check_checkpoints(self.store.as_ref()?, &next).await.ok()?;
+        let (unloadable, misfits, _) = self.check_checkpoints(self.store.as_ref()?, &next).await.ok()?;
         let deployment = state.deployment()?;
         let refusal = losses::refuse(&unloadable, &misfits, &stored_plan(deployment)).err()?.text;
         let author = state.revision(revision)?.author;
@@ -189,7 +192,7 @@ impl Preparer {
         &self,
         store: &Checkpoints,
         registry: &Arc<Registry>,
-    ) -> Result<(BTreeSet<String>, BTreeMap<String, Misfits>), Failed> {
+    ) -> Result<(BTreeSet<String>, BTreeMap<String, Misfits>, BTreeMap<String, Sample>), Failed> {
         let state = self.cluster.state();
         let devices = state.devices_of(self.cluster.number());
         let devices: Vec<String> = devices
@@ -197,7 +200,7 @@ impl Preparer {
             .collect();
         let (store, registry) = (store.clone(), registry.clone());
         let check = move || {
-            let (mut names, mut found) = (BTreeSet::new(), BTreeMap::new());
+            let (mut names, mut found, mut samples) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
             for device in &devices {
                 match check_device_types(&store, device, &registry) {
                     Ok(()) => {}
@@ -207,8 +210,9 @@ impl Preparer {
                     Err(why) => return Err(why),
                 }
                 misfits::find(&store, device, &registry, &state, &mut found)?;
+                growth::sample(&store, device, &registry, &mut samples)?;
             }
-            Ok((names, found))
+            Ok((names, found, samples))
         };
         // A newer checkpoint may have replaced one meanwhile.
         on(&*self.jobs, check).await.map_err(|why| Failed::new(Code::Unavailable, why.to_string()))
@@ -265,29 +269,6 @@ impl Participant for Preparer {
             }
         })
     }
-}
-
-/// Refuses states that would outgrow the memory, because they could not be shrunk again. A checkpoint needs a copy of them.
-/// `type_bytes` is the memory of each running type.
-fn check_memory(running: &[ActorType], type_bytes: &[u64], next: &Registry, limit_bytes: u64) -> Result<(), Failed> {
-    let next_bytes = |(of, bytes): (&ActorType, &u64)| {
-        let Some(next) = next.by_name(&of.schema.name) else { return 0 };
-        let Some(initial) = next.packing.initial() else { return of.actors * slot_bytes(next) as u64 };
-        // A packed state grows by its new fields, whatever its capacities are.
-        let added = initial.len().saturating_sub(Packing::of(&of.schema.state).initial().map_or(0, <[u8]>::len));
-        bytes + of.actors * added as u64
-    };
-    let before: u64 = type_bytes.iter().sum();
-    let after: u64 = running.iter().zip(type_bytes).map(next_bytes).sum();
-    if after <= before.max(limit_bytes / 2) {
-        return Ok(());
-    }
-    let text = format!(
-        "its states would take {} MiB, more than half of the {} MiB that it may use: make the fields smaller",
-        after >> 20,
-        limit_bytes >> 20
-    );
-    Err(Failed::new(Code::Overloaded, text))
 }
 
 fn loads_states(registry: &Registry, name: &str, layout_hash: u64) -> bool {
