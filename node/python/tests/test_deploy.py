@@ -454,7 +454,7 @@ class Book:
     number: int
     {field}
 class Shelf(ringhold.Actor):
-    books: Annotated[list[Book], {capacity}]
+    books: Annotated[list[Book], ringhold.AtMost({capacity})]
     def fill(self) -> None:
         for number in range(50):
             self.books.append(Book(number))
