@@ -252,7 +252,7 @@ impl Blocks {
         result
     }
 
-    /// Returns whether enough blocks were freed to make [`Blocks::tidy`] worthwhile.
+    /// Returns whether enough blocks were freed to make compacting them worthwhile.
     #[inline]
     pub fn needs_tidying(&self) -> bool {
         self.free_bytes > self.untidy_bytes + FREE_BYTES_MIN.max(self.used_bytes / 4)
