@@ -157,3 +157,31 @@ fn the_slots_of_a_ring_kernel_follow_from_its_types() {
     registry.register::<forwarder::Actor>().unwrap();
     assert_eq!((forwarder::Message::SIZE, registry.slot_bytes(128)), (60, 256));
 }
+
+/// Its replies fit, but its events do not, because of their keys.
+#[ringhold::actor(key = Text<40>)]
+pub mod herald {
+    pub struct State {}
+
+    pub enum Message {
+        Announce,
+    }
+
+    pub enum Reply {
+        News { values: [u64; 375] },
+    }
+
+    pub fn handle(_state: &mut State, _message: Message, ctx: &mut Context) {
+        ctx.emit(Reply::News { values: [1; 375] });
+    }
+}
+
+#[test]
+fn a_type_whose_events_are_too_large_is_named() {
+    let mut registry = Registry::new();
+    registry.register::<herald::Actor>().unwrap();
+    assert_eq!(
+        registry.check_payloads(PAYLOAD_BYTES_MAX).unwrap_err().to_string(),
+        "the events of actor type `herald` take 3060 bytes, and the limit is 3036: make the largest variant smaller"
+    );
+}
