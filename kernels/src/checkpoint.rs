@@ -32,7 +32,6 @@
 
 use std::ops::RangeInclusive;
 
-use ringhold_actor::event::{self, Event};
 use ringhold_actor::hlc::Hlc;
 pub use ringhold_actor::id::reserved::{DEAD_LETTERS, EVENTS, IDEMPOTENCY_KEYS, PRODUCERS};
 use ringhold_actor::id::{ActorId, Key, TypeId, reserved};
@@ -121,8 +120,8 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the replacement for a message whose payload exceeds `payload_bytes_max` and so does not fit its slots. That is an
-    /// error for the asker if there is one, a [lost](event::LOST) event for an event, and otherwise a dead letter with as much of the
-    /// payload as fits. Returns `None` for every other record.
+    /// error for the asker if there is one, and otherwise a dead letter with as much of the payload as fits.
+    /// Returns `None` for every other record.
     pub fn too_large(&self, payload_bytes_max: usize) -> Option<(Header, &'a [u8])> {
         let (Record::Queued { header, payload, .. }
         | Record::Timer { header, payload, .. }
@@ -132,11 +131,6 @@ impl<'a> Record<'a> {
         };
         if payload.len() <= payload_bytes_max {
             return None;
-        }
-        if Event::read(&header, payload).is_some() {
-            let mut lost = header;
-            lost.len = event::LOST.len() as u16;
-            return Some((lost, &event::LOST));
         }
         let (instead, payload) = match header.kind() {
             Some(MessageKind::Ask | MessageKind::Inspect) => {
@@ -149,9 +143,7 @@ impl<'a> Record<'a> {
             _ => (header.with_kind(MessageKind::DeadLetter), &payload[..payload_bytes_max]),
         };
         let reason = header.reason().filter(|_| header.is(MessageKind::DeadLetter)).unwrap_or(Reason::TooLarge);
-        let mut instead = instead.with_reason(reason);
-        instead.len = payload.len() as u16;
-        Some((instead, payload))
+        Some((instead.with_reason(reason).with_len(payload.len()), payload))
     }
 }
 
@@ -487,7 +479,7 @@ fn read_message(bytes: &[u8]) -> Result<(Header, &[u8]), Problem> {
     let length = Problem::Length(bytes.len() as u32);
     let (header, payload) = bytes.split_first_chunk::<HEADER_BYTES>().ok_or(length)?;
     let header = Header::from_bytes(header);
-    if header.len as usize != payload.len() {
+    if header.len() != payload.len() {
         return Err(length);
     }
     if header.lap != 0 {

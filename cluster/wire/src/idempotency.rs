@@ -61,9 +61,7 @@ pub fn without_key(header: Header, payload: &[u8]) -> (Header, &[u8], Option<&[u
     if header.is(Kind::Keyed)
         && let Some((message, Trailer { key, kind })) = Trailer::split(payload)
     {
-        let mut header = header.with_kind(kind);
-        header.len = message.len() as u16;
-        return (header, message, Some(key));
+        return (header.with_kind(kind).with_len(message.len()), message, Some(key));
     }
     (header, payload, None)
 }

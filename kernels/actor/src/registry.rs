@@ -16,12 +16,13 @@ use crate::event;
 use crate::former::Version;
 use crate::handler::random::Dice;
 use crate::id::{ActorId, TypeId, claim_key, fnv1a, reserved};
-use crate::message::{Header, slot_bytes_for};
+use crate::message::{Header, PLAIN_BYTES_MAX, VALUE_BYTES_MAX, slot_bytes_for};
 use crate::outbox::{Outbox, RunFlags};
 use crate::plain::Plain;
 use crate::schema::Schema;
 use crate::schema::lineage::Lineage;
-use crate::schema::packed::{PLAIN_BYTES_MAX, Packing, Stored};
+use crate::schema::packed::payload::Codec;
+use crate::schema::packed::{PLAIN_STATE_BYTES_MAX, Packing, Stored};
 use crate::tenant::Tenant;
 use crate::timer;
 
@@ -42,11 +43,11 @@ pub struct ActorType {
     pub module: &'static str,
     /// The size of a state, with its key.
     pub state_bytes: usize,
-    /// The size of every message, with its key.
+    /// The size of a message's layout, with its key.
     pub message_bytes: usize,
-    /// The size of every reply.
+    /// The size of a reply's layout.
     pub reply_bytes: usize,
-    /// The size of every [event], if the type emits any.
+    /// The size of an [event] that is not packed, if the type emits any.
     pub event_bytes: Option<usize>,
     /// See [`Actor::RECEIVERS`].
     pub receivers: &'static [TypeId],
@@ -84,6 +85,10 @@ pub struct ActorType {
     pub initial: Option<Arc<[u8]>>,
     #[doc(hidden)]
     pub packing: Arc<Packing>,
+    #[doc(hidden)]
+    pub messages: Arc<Codec>,
+    #[doc(hidden)]
+    pub replies: Arc<Codec>,
     /// Whether a state in memory has its fields at the offsets of the schema.
     #[doc(hidden)]
     pub has_c_layout: bool,
@@ -166,6 +171,9 @@ impl ActorType {
     /// Describes the actor type `A`.
     pub fn of<A: Actor>() -> ActorType {
         let schema = A::schema();
+        // The runtime passes messages and replies by value.
+        let large_bytes: usize =
+            [A::Message::SIZE, A::Reply::SIZE].into_iter().filter(|bytes| *bytes > PLAIN_BYTES_MAX).sum();
         ActorType {
             type_id: A::TYPE,
             layout_hash: schema.layout_hash(),
@@ -179,7 +187,7 @@ impl ActorType {
             receivers: A::RECEIVERS,
             undoes_effects: A::UNDOES_EFFECTS,
             defers: A::DEFERS,
-            stack_bytes: A::STACK_BYTES,
+            stack_bytes: A::STACK_BYTES + crate::stack::COPIES * large_bytes,
             cuda_spare_bytes: A::CUDA_SPARE_BYTES,
             cuda_types: A::CUDA_TYPES,
             cuda_functions: A::CUDA_FUNCTIONS,
@@ -193,6 +201,8 @@ impl ActorType {
             load: load::<A>,
             initial: (!A::State::IS_ZEROED || schema.state.has_defaults()).then(|| schema.state.initial().into()),
             packing: Arc::new(Packing::of(&schema.state)),
+            messages: Arc::new(Codec::of(&schema.message)),
+            replies: Arc::new(Codec::of(&schema.reply)),
             has_c_layout: A::State::IS_ZEROED,
             schema,
         }
@@ -202,6 +212,14 @@ impl ActorType {
     /// are comparable.
     pub fn code_hash(&self) -> u64 {
         fnv1a([self.cuda_types, self.cuda_functions].concat().as_bytes())
+    }
+
+    /// Returns the waiting askers of an encoded message: those in its fields, and that of a forwarded ask.
+    #[doc(hidden)]
+    pub fn askers_of(&self, payload: &[u8]) -> (Vec<ActorId>, Option<ActorId>) {
+        let message = self.messages.unpack(payload).unwrap_or_default();
+        let Some(trailer) = message.get(self.message_bytes..) else { return (Vec::new(), None) };
+        ((self.askers_in)(&message), trailer.try_into().ok().map(asker::decode_trailer))
     }
 
     /// Returns the former version that had this layout.
@@ -356,7 +374,7 @@ pub enum Error {
 /// An actor type whose messages or events are too large, so that none of them could be delivered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the {what} of actor type `{name}` take {bytes} bytes, and the limit is {room}: make the largest variant smaller"
+    "the {what} of actor type `{name}` take {bytes} bytes, and the limit{place} is {room}: make the largest variant smaller{remedy}"
 )]
 pub struct TooLarge {
     /// The type's name.
@@ -367,6 +385,8 @@ pub struct TooLarge {
     pub bytes: usize,
     /// The largest payload.
     pub room: usize,
+    place: &'static str,
+    remedy: &'static str,
 }
 
 /// The maximum size of an actor's state.
@@ -531,7 +551,7 @@ impl Registry {
     #[doc(hidden)]
     #[inline]
     pub fn would_pack(&self, type_id: TypeId, state: Stored<'_>) -> bool {
-        matches!(state, Stored::Plain(plain) if plain.len() > PLAIN_BYTES_MAX)
+        matches!(state, Stored::Plain(plain) if plain.len() > PLAIN_STATE_BYTES_MAX)
             && self.get(type_id).is_some_and(|of| of.packing.is_used())
     }
 
@@ -550,13 +570,34 @@ impl Registry {
         self.types.iter().map(|t| t.stack_bytes).max().unwrap_or(0)
     }
 
-    /// Checks that no message or event exceeds a payload of `room` bytes. The error names the largest.
-    pub fn check_payloads(&self, room: usize) -> Result<(), TooLarge> {
-        let messages = self.types.iter().map(|of| (of, "messages", of.message_bytes));
-        let events = self.types.iter().filter_map(|of| Some((of, "events", of.event_bytes?)));
-        match messages.chain(events).min_by_key(|(.., bytes)| Reverse(*bytes)) {
-            Some((of, what, bytes)) if bytes > room => {
-                Err(TooLarge { name: of.schema.name.clone(), what, bytes, room })
+    /// Checks that no message or event exceeds [`VALUE_BYTES_MAX`]. The error names the largest.
+    pub fn check_values(&self) -> Result<(), TooLarge> {
+        let sizes = |of: &ActorType| [of.message_bytes, of.event_bytes.map_or(0, |_| of.reply_bytes)];
+        self.check_sizes(sizes, VALUE_BYTES_MAX, ("", ""))
+    }
+
+    /// Checks that a ring kernel's slots with `room` for a payload hold every message and event. The error names the largest.
+    pub fn check_slots(&self, room: usize) -> Result<(), TooLarge> {
+        self.check_sizes(
+            |of| [of.message_bytes, of.event_bytes.unwrap_or(0)],
+            room,
+            (" on a GPU", ", or give the node only CPU devices"),
+        )
+    }
+
+    fn check_sizes(
+        &self,
+        sizes: impl Fn(&ActorType) -> [usize; 2],
+        room: usize,
+        (place, remedy): (&'static str, &'static str),
+    ) -> Result<(), TooLarge> {
+        let all = self
+            .types
+            .iter()
+            .flat_map(|of| ["messages", "events"].into_iter().zip(sizes(of)).map(move |size| (of, size)));
+        match all.min_by_key(|(_, (_, bytes))| Reverse(*bytes)) {
+            Some((of, (what, bytes))) if bytes > room => {
+                Err(TooLarge { name: of.schema.name.clone(), what, bytes, room, place, remedy })
             }
             _ => Ok(()),
         }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use ringhold_actor::event;
-use ringhold_actor::message::PAYLOAD_BYTES_MAX;
+use ringhold_actor::message::VALUE_BYTES_MAX;
 use ringhold_actor::registry::{self, Error, STATE_BYTES_MAX, TYPES_MAX};
 use ringhold_actor::schema::Schema;
 use ringhold_actor::tenant::Tenant;
@@ -53,21 +53,17 @@ fn one(actor: &Module, problems: &mut Problems) -> Declared {
         let error = Error::StateTooLarge { name: name.clone(), bytes: schema.state.size() };
         problems.at(actor.structs[actor.state].ident.span(), error);
     }
-    let bytes = schema.message.size();
-    if bytes > PAYLOAD_BYTES_MAX {
-        let message = format!(
-            "the messages take {bytes} bytes, and the limit is {PAYLOAD_BYTES_MAX}: make the largest variant smaller"
-        );
-        problems.at(actor.enums[actor.message].ident.span(), message);
+    let events = actor.emits().then_some(("events", &schema.reply, actor.reply));
+    for (what, ty, declaration) in [("messages", &schema.message, actor.message)].into_iter().chain(events) {
+        let bytes = ty.size();
+        if bytes > VALUE_BYTES_MAX {
+            let message = format!(
+                "the {what} take {bytes} bytes, and the limit is {VALUE_BYTES_MAX}: make the largest variant smaller"
+            );
+            problems.at(actor.enums[declaration].ident.span(), message);
+        }
     }
     let event_bytes = actor.emits().then(|| event::payload_bytes(schema.reply.size(), actor.key.bytes() as usize));
-    if let Some(bytes) = event_bytes.filter(|bytes| *bytes > PAYLOAD_BYTES_MAX) {
-        let message = format!(
-            "the events take {bytes} bytes, and the limit is {PAYLOAD_BYTES_MAX}: make the largest reply smaller. An event also has its \
-             key's text, and 12 more bytes"
-        );
-        problems.at(actor.enums[actor.reply].ident.span(), message);
-    }
     let before = problems.count();
     let formers = formers::versions(&schema, formers::describe_all(actor, problems));
     if problems.count() == before

@@ -14,6 +14,7 @@ use ringhold_actor::id::TypeId;
 use ringhold_actor::registry::{self, ActorType, HasTimer, Load, Registry, Run, Store};
 use ringhold_actor::schema::Schema;
 use ringhold_actor::schema::packed::Packing;
+use ringhold_actor::schema::packed::payload::Codec;
 use ringhold_actor::untyped::Layout;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use serde::{Deserialize, Serialize};
@@ -135,6 +136,8 @@ impl CompiledType {
             // States have the C layout, in which zeroed memory is a value.
             initial: schema.state.has_defaults().then(|| schema.state.initial().into()),
             packing: Arc::new(Packing::of(&schema.state)),
+            messages: Arc::new(Codec::of(&schema.message)),
+            replies: Arc::new(Codec::of(&schema.reply)),
             has_c_layout: true,
             schema,
         }

@@ -199,7 +199,7 @@ pub fn source(registry: &Registry, shape: &Shape, plan: &Plan) -> Result<String,
     if !plan.threads.is_power_of_two() || plan.threads > THREADS_MAX {
         return Err(Error::Threads(plan.threads));
     }
-    registry.check_payloads(shape.payload_bytes_max())?;
+    registry.check_slots(shape.payload_bytes_max())?;
     let actors: Vec<Source> = registry.types().iter().map(Source::from).collect();
     let mut text = cuda::translation_unit(&actors);
     sizes(&mut text, registry, shape, plan);

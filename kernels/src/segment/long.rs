@@ -71,7 +71,7 @@ mod tests {
     use rand_core::{Rng, SeedableRng};
     use ringhold_actor::hlc::Hlc;
     use ringhold_actor::id::ActorId;
-    use ringhold_actor::message::{Kind, PAYLOAD_BYTES_MAX};
+    use ringhold_actor::message::{Kind, PLAIN_BYTES_MAX};
     use ringhold_actor::outbox::Owners;
     use ringhold_actor::queue::{Queue, parts};
 
@@ -81,7 +81,7 @@ mod tests {
 
     /// Returns a message whose length and bytes depend on its number. Some just fit a slot, and some just exceed it.
     fn message(number: u64) -> (Header, Vec<u8>) {
-        let len = [0, 88, 89, 1_001, PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX, 2_500][(number % 7) as usize];
+        let len = [0, 88, 89, 1_001, PLAIN_BYTES_MAX, PLAIN_BYTES_MAX, 2_500][(number % 7) as usize];
         let payload = (0..len).map(|at| (number as usize * 31 + at) as u8).collect();
         (Header::new(Kind::Tell, ActorId::default(), ActorId::default(), len, Hlc(number)), payload)
     }
@@ -119,6 +119,28 @@ mod tests {
             reader.publish();
         }
         assert!(full > 3 && reader.taken() > 30_000, "{full} and {}", reader.taken());
+    }
+
+    #[test]
+    fn the_longest_messages_wait_with_their_sender_while_an_inbox_has_many() {
+        let inbox = Inbox::new(LocalRing::new(64, 128));
+        let (mut reader, mut queue) = (InboxEnd::new(&inbox), Queue::default());
+        let payload = vec![7; 1_000_000];
+        for number in 0..20 {
+            queue.push(
+                &Header::new(Kind::Tell, ActorId::default(), ActorId::default(), payload.len(), Hlc(number)),
+                &payload,
+            );
+        }
+        for (first, count) in [(0, 17), (17, 3)] {
+            assert_eq!([inbox.send_from(&mut queue), inbox.send_from(&mut queue)], [count as usize, 0]);
+            for number in first..first + count {
+                let (header, found) = reader.next(|at| unsafe { parts(at) }).unwrap();
+                assert!(header.hlc == number && found == payload);
+            }
+            reader.give_credits();
+        }
+        assert_eq!((queue.len(), queue.long_bytes()), (0, 0));
     }
 
     #[test]

@@ -46,7 +46,7 @@ use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 
 use ringhold_actor::clock::MonotonicClock;
 use ringhold_actor::id::TypeId;
-use ringhold_actor::message::{PAYLOAD_BYTES_MAX, payload_bytes_max};
+use ringhold_actor::message::{PAYLOAD_BYTES_MAX, PLAIN_BYTES_MAX, payload_bytes_max};
 use ringhold_actor::outbox::{Owner, Owners, SHARDS};
 use ringhold_actor::registry::TYPES_MAX;
 use ringhold_actor::tenant::{TENANTS_MAX, Tenant};
@@ -66,7 +66,7 @@ pub use words::{
 
 const MAGIC: u64 = u64::from_le_bytes(*b"ringhold");
 /// Incremented with every change of the layout. Both ends must come from the same build.
-const VERSION: u32 = 13;
+const VERSION: u32 = 14;
 
 const NODE_LINE: usize = 256;
 const DEVICE_LINE: usize = 384;
@@ -176,6 +176,11 @@ impl Shape {
         if self.is_ring_kernel() { payload_bytes_max(self.slot_bytes as usize) } else { self.long_bytes_max as usize }
     }
 
+    /// Returns the largest payload that the device makes up itself: a piece of an inspected state, or the text of an error.
+    pub fn piece_bytes_max(&self) -> usize {
+        self.payload_bytes_max().min(PLAIN_BYTES_MAX)
+    }
+
     /// Checks that all dimensions are within their limits.
     pub fn check(&self) -> Result<(), Error> {
         let ring = |name, slots: u32| {
@@ -194,7 +199,7 @@ impl Shape {
             }
         }
         if self.long_bytes_max as usize > PAYLOAD_BYTES_MAX {
-            return Err(Error::Shape("largest payload", "at most 3,036", self.long_bytes_max));
+            return Err(Error::Shape("largest payload", "at most 1,001,024", self.long_bytes_max));
         }
         if !(1..=WORKERS_MAX as u32).contains(&self.workers) {
             return Err(Error::Shape("workers", "1 to 1024", self.workers));

@@ -63,6 +63,11 @@ pub trait Memory {
         false
     }
 
+    /// Returns whether so much memory beside the slots is in use that no further long message should be written.
+    fn is_crowded(&self) -> bool {
+        false
+    }
+
     /// Frees the memory beside a consumed slot.
     fn release(&self, _slot: u64) {}
 
@@ -274,7 +279,20 @@ impl<M: Memory> Inbox<M> {
     /// Moves as many messages from the front of `queue` into the inbox as there are credits for, and returns how many. The rest
     /// must be sent first next time, to preserve the order.
     pub fn send_from(&self, queue: &mut Queue) -> usize {
-        let taken = self.take_credits(queue.len() as i64);
+        let mut sent = 0;
+        while queue.long_bytes() > 0 {
+            if self.memory.is_crowded() || self.send(queue, 1) == 0 {
+                return sent;
+            }
+            queue.shrink();
+            sent += 1;
+        }
+        sent + self.send(queue, queue.len())
+    }
+
+    #[inline(always)]
+    fn send(&self, queue: &mut Queue, wanted: usize) -> usize {
+        let taken = self.take_credits(wanted as i64);
         if taken == 0 {
             return 0;
         }

@@ -3,14 +3,19 @@
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::{NonNull, with_exposed_provenance_mut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use ringhold_actor::message::{HEADER_BYTES, Header};
+
+use ringhold_actor::queue::long_bytes;
 
 use super::Segment;
 use crate::segment::flit;
 use crate::segment::long::{self, Occupied};
 use crate::segment::ring::{Line, Memory, lap_of, present, publish};
+
+/// Further long messages wait with their senders while an inbox has this much of them.
+const INBOX_LONG_BYTES_MAX: usize = 16 << 20;
 
 /// Raw slots in memory.
 pub(super) struct Slots {
@@ -44,7 +49,7 @@ impl Slots {
     fn long_place(&self, slot: u64) -> Option<usize> {
         let at = self.at(slot).cast::<Header>();
         // SAFETY: a slot is initialised, and has room for a header and a place.
-        unsafe { self.is_long((*at.as_ptr()).len.into()).then(|| long::place_in(at).read()) }
+        unsafe { self.is_long(Header::len_at(at)).then(|| long::place_in(at).read()) }
     }
 }
 
@@ -166,6 +171,8 @@ pub struct LocalRing {
     consumed: AtomicU64,
     /// Whether any [long] message has been written. The slot of one owns its allocation, until that is released.
     has_long: AtomicBool,
+    /// The size of the unreleased messages that exceed even the chunks of a queue.
+    long_bytes: AtomicUsize,
     _memory: Vec<Line<[u64; 16]>>,
 }
 
@@ -182,7 +189,13 @@ impl LocalRing {
         memory.resize_with(bytes.div_ceil(128), Line::default);
         let base = NonNull::new(memory.as_mut_ptr().cast()).expect("a vector's pointer is not null");
         let slots = Slots { base, capacity: slots as u64, slot_bytes: slot_bytes as usize };
-        LocalRing { slots, consumed: AtomicU64::new(0), has_long: AtomicBool::new(false), _memory: memory }
+        LocalRing {
+            slots,
+            consumed: AtomicU64::new(0),
+            has_long: AtomicBool::new(false),
+            long_bytes: AtomicUsize::new(0),
+            _memory: memory,
+        }
     }
 
     #[inline(never)]
@@ -190,6 +203,9 @@ impl LocalRing {
         // Relaxed: a reader that sees the message's lap also sees the flag.
         if !self.has_long.load(Ordering::Relaxed) {
             self.has_long.store(true, Ordering::Relaxed);
+        }
+        if let bytes @ 1.. = long_bytes(payload.len()) {
+            self.long_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
         let layout = layout_of(header);
         // SAFETY: the layout is not empty, and has room for the message.
@@ -254,11 +270,18 @@ impl Memory for LocalRing {
         self.has_long.load(Ordering::Relaxed)
     }
 
+    fn is_crowded(&self) -> bool {
+        self.long_bytes.load(Ordering::Relaxed) >= INBOX_LONG_BYTES_MAX
+    }
+
     fn release(&self, slot: u64) {
         let Some(address @ 1..) = self.slots.long_place(slot) else { return };
         let at = self.slots.at(slot).cast::<Header>();
         // SAFETY: the caller has exclusive access to the slot, which owns the allocation until its place is zero.
         unsafe {
+            if let bytes @ 1.. = long_bytes(at.as_ref().len()) {
+                self.long_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            }
             dealloc(with_exposed_provenance_mut(address), layout_of(at.as_ref()));
             long::place_in(at).write(0);
         }

@@ -1,11 +1,11 @@
 //! A message that is too large becomes a dead letter or an error, whatever its destination. It blocks no other message.
 
-use ringhold_actor::message::PAYLOAD_BYTES_MAX;
+use ringhold_actor::message::PLAIN_BYTES_MAX;
 use ringhold_actor::outbox::AWAY;
 
 use super::*;
 
-/// No device registers this type, so nothing has checked the size of its messages.
+/// No GPU takes its messages.
 #[ringhold::actor]
 pub mod absent {
     pub struct State {
@@ -56,7 +56,7 @@ pub mod sender {
     }
 }
 
-/// Its replies are too large.
+/// Its replies are too large for a GPU.
 #[ringhold::actor]
 pub mod loud {
     pub struct State {
@@ -79,13 +79,32 @@ pub mod loud {
     }
 }
 
+/// Returns the shape of a CPU device that is the fallback of a GPU.
+fn like_a_gpu(workers: u32) -> Shape {
+    Shape { long_bytes_max: PLAIN_BYTES_MAX as u32, ..small(workers) }
+}
+
+#[test]
+fn long_messages_count_by_their_size_against_the_limits_of_a_run_and_of_the_backlog() {
+    let mut registry = Registry::new();
+    registry.register::<sender::Actor>().unwrap().register::<absent::Actor>().unwrap();
+    let mut bench = Bench::of(Engine::Cpu, Shape { waiting_max: 2_000, ..small(1) }, registry, &Owners::all_here(1));
+    let send = |keys| sender::Message::Send { keys, delay_us: 0 };
+    assert_eq!(bench.ask(sender::id(1u64), send(60_000)), Err(Reason::FaultAssertion));
+    bench.push(Kind::Tell, sender::id(1u64), 0, send(200));
+    bench.run_until_quiet();
+    while bench.collect() > 0 {}
+    assert!(bench.answers.iter().all(|(letter, _)| letter.reason() == Some(Reason::OutOfMemory)));
+    assert!((80..=200).contains(&bench.answers.len()), "{}", bench.answers.len());
+}
+
 #[test]
 fn a_message_that_is_too_large_is_a_dead_letter_wherever_it_was_to_go() {
     let mut registry = Registry::new();
     registry.register::<sender::Actor>().unwrap();
     // To the sender's worker, to another one, and to another device.
     let owners = Owners::from_fn(|shard| [0, 1, AWAY][shard % 3]);
-    let mut bench = Bench::of(Engine::Cpu, small(2), registry, &owners);
+    let mut bench = Bench::of(Engine::Cpu, like_a_gpu(2), registry, &owners);
     let sender = (0..).map(|key: u64| sender::id(key)).find(|id| owners.of(id.key) == 0).unwrap();
     let room = bench.segment.shape().payload_bytes_max();
     let whole = absent::Message::Add { values: [7; 600] }.to_bytes();
@@ -112,7 +131,7 @@ fn an_ask_whose_reply_is_too_large_fails() {
     for engine in [Engine::Cpu, Engine::Emulated(32)] {
         let mut registry = Registry::new();
         registry.register::<loud::Actor>().unwrap();
-        let mut bench = Bench::of(engine, small(1), registry, &Owners::all_here(1));
+        let mut bench = Bench::of(engine, like_a_gpu(1), registry, &Owners::all_here(1));
         for _ in 0..3 {
             assert_eq!(bench.ask(loud::id(1u64), loud::Message::Say), Err(Reason::TooLarge), "{engine:?}");
         }
@@ -126,11 +145,13 @@ fn a_type_whose_messages_are_too_large_is_named() {
     let mut registry = Registry::new();
     registry.register::<sender::Actor>().unwrap();
     registry.register::<loud::Actor>().unwrap();
-    assert_eq!(registry.check_payloads(PAYLOAD_BYTES_MAX), Ok(()), "a reply that is too large is its asker's error");
+    assert_eq!(registry.check_slots(PLAIN_BYTES_MAX), Ok(()), "a reply that is too large is its asker's error");
     registry.register::<absent::Actor>().unwrap();
+    assert_eq!(registry.check_values(), Ok(()));
     assert_eq!(
-        registry.check_payloads(PAYLOAD_BYTES_MAX).unwrap_err().to_string(),
-        "the messages of actor type `absent` take 4808 bytes, and the limit is 3036: make the largest variant smaller"
+        registry.check_slots(PLAIN_BYTES_MAX).unwrap_err().to_string(),
+        "the messages of actor type `absent` take 4808 bytes, and the limit on a GPU is 3036: make the largest variant smaller, or give \
+         the node only CPU devices"
     );
 }
 
@@ -181,7 +202,8 @@ fn a_type_whose_events_are_too_large_is_named() {
     let mut registry = Registry::new();
     registry.register::<herald::Actor>().unwrap();
     assert_eq!(
-        registry.check_payloads(PAYLOAD_BYTES_MAX).unwrap_err().to_string(),
-        "the events of actor type `herald` take 3060 bytes, and the limit is 3036: make the largest variant smaller"
+        registry.check_slots(PLAIN_BYTES_MAX).unwrap_err().to_string(),
+        "the events of actor type `herald` take 3060 bytes, and the limit on a GPU is 3036: make the largest variant smaller, or give the \
+         node only CPU devices"
     );
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use ringhold_actor::id::{FullKey, Key};
-use ringhold_actor::json::{TypeNames, from_bytes};
+use ringhold_actor::json::TypeNames;
 use ringhold_client::client::dynamic::{self, parse_key, parse_message};
 use ringhold_client::client::{self, AskError, Client, Code};
 use ringhold_wire::wire::{ActorType, NamedActor};
@@ -124,8 +124,7 @@ pub fn reply(
     answer: Result<&[u8], &AskError>,
 ) -> Result<Value, Error> {
     let decode = |bytes: &[u8]| {
-        from_bytes(&found.schema.reply, bytes, names)
-            .ok_or(AskError::Reply { actor: String::new(), bytes: bytes.len() })
+        dynamic::decode(&found.schema, bytes, names).ok_or(AskError::Reply { actor: String::new(), bytes: bytes.len() })
     };
     answer.map_err(AskError::clone).and_then(decode).map_err(|error| named(error, found, key))
 }

@@ -17,6 +17,9 @@ use super::{actors, idempotency};
 /// How many lines are converted before other requests get their turn.
 const LINES_AT_ONCE: usize = 256;
 
+/// A request keeps all of its messages and replies in memory.
+const BINARY_BYTES_MAX: usize = 512 << 20;
+
 const FORM: &str = r#"write {"key": "alice", "message": …} on each line, or an array of such objects"#;
 
 pub async fn tell(caller: &Caller, mut request: Request, type_name: &str) -> Result<Response, Error> {
@@ -60,6 +63,7 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Resu
     let (session, limit) = caller.cluster.present_session(limit).await?;
     let (found, names) = (session.find(type_name)?.clone(), query.names(&session.names)?);
     let batch = Batch::parse(&session, &found, &text).await?;
+    check_size("replies could take", batch.rows() * found.schema.reply.size())?;
     let mut answers = Vec::with_capacity(batch.rows());
     if let Some(sender) = idempotency::sender(&request, &session.client, limit)? {
         let keep = |answer| {
@@ -97,23 +101,32 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Resu
     }))
 }
 
-/// Messages in their binary layout.
+fn check_size(what: &str, bytes: usize) -> Result<(), Error> {
+    if bytes <= BINARY_BYTES_MAX {
+        return Ok(());
+    }
+    let why =
+        format!("the batch's {what} more than 512 MiB in binary: split it into several requests. Nothing was sent");
+    Err(Error::new(super::error::Kind::TooLarge, why))
+}
+
+/// Messages as they are sent.
 struct Batch {
     type_id: TypeId,
     /// Each message's key, and how the request wrote it.
     keys: Vec<(FullKey, Value)>,
-    /// The concatenated payloads, each of `payload_bytes`.
+    /// The concatenated payloads, and where each begins. The last offset is their end.
     payloads: Vec<u8>,
-    payload_bytes: usize,
+    offsets: Vec<usize>,
     is_array: bool,
 }
 
 impl Batch {
     /// Reads all messages. The error is about the first that is wrong.
     async fn parse(session: &Session, found: &ActorType, text: &str) -> Result<Batch, Error> {
-        let (payload_bytes, is_array) = (found.schema.message.size(), text.trim_start().starts_with('['));
+        let is_array = text.trim_start().starts_with('[');
         let mut batch =
-            Batch { type_id: found.type_id, keys: Vec::new(), payloads: Vec::new(), payload_bytes, is_array };
+            Batch { type_id: found.type_id, keys: Vec::new(), payloads: Vec::new(), offsets: vec![0], is_array };
         let items: Box<dyn Iterator<Item = Item> + Send + '_> =
             if is_array { Box::new(array(text)?) } else { Box::new(sequence(text)) };
         for (index, (line, item)) in items.enumerate() {
@@ -124,6 +137,8 @@ impl Batch {
             })?;
             batch.keys.push(key);
             batch.payloads.extend(payload);
+            batch.offsets.push(batch.payloads.len());
+            check_size("messages take", batch.payloads.len())?;
             if batch.rows().is_multiple_of(LINES_AT_ONCE) {
                 tokio::task::yield_now().await;
             }
@@ -176,10 +191,10 @@ impl Messages for Batch {
     }
 
     fn to(&self, row: usize) -> (Recipient, usize) {
-        (self.keys[row].0.recipient(self.type_id), self.payload_bytes)
+        (self.keys[row].0.recipient(self.type_id), self.offsets[row + 1] - self.offsets[row])
     }
 
     fn write(&self, row: usize, payload: &mut [u8]) {
-        payload.copy_from_slice(&self.payloads[row * self.payload_bytes..][..self.payload_bytes]);
+        payload.copy_from_slice(&self.payloads[self.offsets[row]..self.offsets[row + 1]]);
     }
 }

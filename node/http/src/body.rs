@@ -25,7 +25,8 @@ pub const JSON_LINES: &str = "application/x-ndjson";
 
 /// How long the first request of a connection may take to arrive, and the body of each request.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(10);
-const REQUEST_BYTES_MAX: usize = 1 << 20;
+/// The JSON of the largest message usually fits.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 /// Reads the body of a request, whatever its content type.
 pub async fn text(request: &mut Request) -> Result<String, Error> {
@@ -46,7 +47,7 @@ pub async fn text(request: &mut Request) -> Result<String, Error> {
         }
         Err(Error::new(
             Kind::TooLarge,
-            "the body is larger than 1 MiB: split it into several requests. Nothing was sent",
+            "the body is larger than 8 MiB: split it into several requests. Nothing was sent",
         ))
     };
     let slow = |_| {

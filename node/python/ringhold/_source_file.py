@@ -20,9 +20,8 @@ from ._schema.source import Location, TooLarge, find_member
 from ._translate import HEADER, SOURCE_BYTES_MAX, Translation, translate
 from .errors import Error, SourceError
 
-# The largest payload, and the bytes of it that an asker takes: see docs/limits.md.
-_PAYLOAD_BYTES_MAX = 3036
-_ASKER_BYTES = 12
+# See docs/limits.md.
+_REPLY_BYTES_MAX = 1_000_000
 _noted: set[str] = set()
 
 
@@ -42,7 +41,7 @@ def write(translation: Translation, path: Path, binary: Path) -> None:
         error = location.error(text) if location else SourceError(text)
         error.code = failure.get("code", error.code)
         raise error
-    _check_sizes(result["actors"], translation.defers)
+    _check_replies(result["actors"])
     _note_defaults(translation, result["actors"])
 
 
@@ -96,13 +95,12 @@ def _check(path: Path, binary: Path) -> Any:
         raise Error(f"cannot check the translation with `{binary}`: {done.stderr.decode(errors='replace')}") from None
 
 
-def _check_sizes(actors: list[Any], defers: bool) -> None:
-    """Refuses large replies, and messages without room for an asker. The checker accepts both."""
-    sizes = [(each[f"{part}_bytes"], part, each["name"]) for each in actors for part in ("message", "reply")]
-    size, part, name = max(sizes)
-    if size + _ASKER_BYTES * defers > _PAYLOAD_BYTES_MAX:
+def _check_replies(actors: list[Any]) -> None:
+    """Refuses large replies, which the checker accepts."""
+    size, name = max((each["reply_bytes"], each["name"]) for each in actors)
+    if size > _REPLY_BYTES_MAX:
         raise SourceError(
-            f"a {part} of `{name}` has {size:,} bytes, which no message can hold: "
+            f"a reply of `{name}` has {size:,} bytes, and the limit is {_REPLY_BYTES_MAX:,}: "
             "send less, or let clients read the attribute"
         )
 

@@ -13,6 +13,7 @@ use ringhold_actor::id::Recipient;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::schema::Schema;
 use ringhold_actor::schema::lineage::Edits;
+use ringhold_actor::schema::packed::payload::{packed, unpack};
 use ringhold_actor::suggest;
 use ringhold_client::client::dynamic::{check_owner, with_name};
 use ringhold_client::client::{AskError, Client, Code, Error, Idempotent, Options};
@@ -241,7 +242,12 @@ impl ActorType {
     ) -> PyResult<(Recipient, Vec<u8>)> {
         let mut payload = values::message(&self.schema().message, message, fields, self.names())?;
         key.0.write(&self.schema().message, &mut payload);
-        Ok((key.0.recipient(self.schema().type_id()), payload))
+        Ok((key.0.recipient(self.schema().type_id()), packed(&self.schema().message, payload)))
+    }
+
+    fn encode_broadcast(&self, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Vec<u8>> {
+        let of = &self.schema().message;
+        Ok(packed(of, values::message(of, message, fields, self.names())?))
     }
 }
 
@@ -291,6 +297,7 @@ impl ActorType {
         let finish = move |py: Python<'_>, reply: Result<Vec<u8>, AskError>| {
             let name = || format!("`{}` {key}", learned.schema.name);
             let reply = reply.map_err(|error| errors::of_ask(py, &with_name(error, name())))?;
+            let reply = unpack(&learned.schema.reply, &reply).unwrap_or_default();
             values::read(py, &learned.schema.reply, &reply, &learned.names)
         };
         Ok(Call::new(work, finish).brief().asked_by(asker))
@@ -322,7 +329,7 @@ impl ActorType {
     }
 
     fn tell_every(&self, message: &Bound<'_, PyAny>, fields: &Bound<'_, PyDict>) -> PyResult<Call> {
-        let payload = values::message(&self.schema().message, message, fields, self.names())?;
+        let payload = self.encode_broadcast(message, fields)?;
         let (client, session, of) = (self.client()?, self.session()?.clone(), self.schema().type_id());
         let work =
             async move { session.while_open(client.tell_every_raw(of, &payload)).await.unwrap_or(Err(Error::Closed)) };
@@ -338,7 +345,7 @@ impl ActorType {
         let invalid =
             |_| PyValueError::new_err(format!("the number of ticks is a non-negative integer, not {ticks:?}"));
         let ticks: u64 = ticks.extract().map_err(invalid)?;
-        let payload = values::message(&self.schema().message, message, fields, self.names())?;
+        let payload = self.encode_broadcast(message, fields)?;
         let (client, session, of, limit) =
             (self.client()?, self.session()?.clone(), self.schema().clone(), self.ask_deadline);
         let work = async move { session.while_open(client.step_every_raw(&of, &payload, ticks, &|| limit)).await };

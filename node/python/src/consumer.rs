@@ -171,7 +171,7 @@ impl EventBatch {
         let mut values = Vec::new();
         for event in self.batch.get()?.events() {
             let (reply, bytes) = event.as_emitted();
-            let variant = variant_of(py, reply, bytes)?;
+            let variant = variant_of(py, reply, &bytes)?;
             let index = makers.iter().position(|(known, _)| std::ptr::eq(*known, variant)).unwrap_or(makers.len());
             if index == makers.len() {
                 let types: Vec<_> = variant.fields.iter().map(|field| field.ty.name()).collect();
@@ -196,7 +196,7 @@ impl EventBatch {
         let mut events: Vec<(Event<'_>, usize, Cow<'_, [u8]>)> = Vec::new();
         for event in self.batch.get()?.events() {
             let (emitted, bytes) = event.as_emitted();
-            let (of, bytes) = event.converted().map_or((emitted, bytes.into()), |converted| (reply, converted));
+            let (of, bytes) = event.converted().map_or((emitted, bytes), |converted| (reply, converted));
             let variant = variant_of(py, of, &bytes)?;
             let tag = shown.iter().position(|known| std::ptr::eq(*known, variant)).unwrap_or(shown.len());
             if tag == shown.len() {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::Read;
 
 use ringhold_actor::id::{FullKey, KeyType, Recipient};
-use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::json::TypeNames;
 use ringhold_actor::registry::Registry;
 use ringhold_actor::schema::{Field, Type};
 use ringhold_wire::tls::DEFAULT_TENANT;
@@ -76,7 +76,7 @@ pub fn ask(globals: &Globals, args: &MessageArgs, output: Output) -> Result<u8, 
         };
         let reply = reply.map_err(|error| as_reported(error, admin, args))?;
         let schema = &find_type(types, &args.actor.type_name)?.schema;
-        let reply = json::from_bytes(&schema.reply, &reply, &type_names(types))
+        let reply = dynamic::decode(schema, &reply, &type_names(types))
             .ok_or_else(|| AskError::Reply { actor: args.actor.to_string(), bytes: reply.len() })?;
         output.result(&reply, || format!("{reply}\n"));
         Ok(exit::OK)
@@ -260,8 +260,8 @@ pub(super) fn message(argument: &str) -> Result<Value, Failure> {
     Ok(parse_message(&text)?)
 }
 
-/// The longest text of a message: no message's JSON needs more, since it has at most 3,036 bytes in binary.
-const MESSAGE_TEXT_BYTES_MAX: u64 = 1 << 20;
+/// The longest text of a message: enough for the JSON of 1,000,000 bytes in binary.
+const MESSAGE_TEXT_BYTES_MAX: u64 = 64 << 20;
 
 /// Returns which version of a type the node has, as far as this binary has that layout.
 pub fn version(found: &ActorType, registry: &Registry) -> Option<u32> {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ringhold_actor::message::{PAYLOAD_BYTES_MAX, slot_bytes_for};
+use ringhold_actor::message::{PLAIN_BYTES_MAX, VALUE_BYTES_MAX, slot_bytes_for};
 use ringhold_source::Declared;
 use serde_json::{Value, json};
 
@@ -55,9 +55,11 @@ fn summary(actors: &[Declared], name: &str) -> String {
     }
     table.drop_if_empty("ABOUT");
     let mut text = format!("{name} is valid\n\n{}", table.text());
-    if slot_bytes(actors).is_none() {
+    if actors.iter().any(|of| of.schema.reply.size() > VALUE_BYTES_MAX) {
+        text.push_str(&format!("\nA reply exceeds {VALUE_BYTES_MAX} bytes, so its asks would fail: make it smaller\n"));
+    } else if slot_bytes(actors).is_none() {
         text.push_str(&format!(
-            "\nA reply exceeds {PAYLOAD_BYTES_MAX} bytes, so its asks would fail: make it smaller\n"
+            "\nA message, reply or event exceeds {PLAIN_BYTES_MAX} bytes, so it needs CPU devices\n"
         ));
     }
     text

@@ -3,8 +3,8 @@
 //! This crate depends only on a state's layout, not on the source of the rows, so nodes and clients share it. Both parse the same
 //! texts, and [`state_hash`] verifies that they use the same state type.
 //!
-//! Read [`Filter`] and [`Selection`] first. A node tests each [`Row`] with the filter and packs it with the selection. A client
-//! puts the packed bytes into [`Rows`], and reads them as JSON, CSV or [`Columns`]. `docs/filters.md` describes the syntax.
+//! Read [`Filter`] and [`Selection`] first. A node tests each [`Row`] with the filter and sends it with the selection. A client
+//! turns the [`Received`] bytes into [`Rows`], and reads them as JSON, CSV or [`Columns`]. `docs/filters.md` describes the syntax.
 
 #![deny(missing_docs)]
 
@@ -23,6 +23,7 @@ mod path;
 mod reader;
 mod rows;
 mod selection;
+mod sent;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -40,6 +41,7 @@ pub use filter::Filter;
 pub use order::Order;
 pub use rows::Rows;
 pub use selection::Selection;
+pub use sent::Received;
 
 /// One actor, as it is stored in a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

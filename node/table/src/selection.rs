@@ -13,10 +13,12 @@
 use std::ops::Range;
 
 use ringhold_actor::id::{Form, KeyType};
-use ringhold_actor::schema::Type;
+use ringhold_actor::schema::packed::Packing;
+use ringhold_actor::schema::{Field, Struct, Type};
 
 use crate::error::Error;
 use crate::path::{Kind, Path, Place, Source};
+use crate::sent::Packed;
 use crate::tokens::{Token, Tokens};
 use crate::{Row, bytes_at, csv, key_at, u32_at, untyped_key_at};
 
@@ -32,7 +34,7 @@ const SPARE_BYTES: usize = 64 << 10;
 pub struct Selection {
     pub(crate) columns: Vec<PackedColumn>,
     key_type: KeyType,
-    is_whole: bool,
+    pub(crate) is_whole: bool,
     has_form: bool,
     has_handled: bool,
     has_faults: bool,
@@ -41,6 +43,8 @@ pub struct Selection {
     /// The values that a state may lack, each with its size.
     optional: Vec<(Place, usize)>,
     row_bytes: usize,
+    /// `None` if rows are sent as they are.
+    pub(crate) packed: Option<Packed>,
 }
 
 /// The location of a column in a packed row.
@@ -65,11 +69,13 @@ impl Selection {
             let own = Path::own_columns(state).filter(|own| !matches!(own.kind, Kind::Shard | Kind::Form));
             let everything = 0..state.size();
             let whole = Selection::lay_out(own.chain(Path::fields(state)).collect(), vec![everything], state);
-            return Ok(Selection { is_whole: true, ..whole });
+            return Ok(Selection { is_whole: true, ..whole }.with_packing(state));
         };
         let paths = parse_paths(text, state)?;
         let ranges = merged_ranges(&paths);
-        Ok(Selection::lay_out(paths, ranges, state))
+        let selection = Selection::lay_out(paths, ranges, state);
+        let values = selection.type_of_values();
+        Ok(selection.with_packing(&values))
     }
 
     /// Returns the columns from which an import restores actors exactly, or `None` if those are whole rows.
@@ -97,17 +103,7 @@ impl Selection {
     /// # Panics
     /// If the row's state is shorter than the type that the selection was compiled for.
     pub fn pack(&self, row: &Row, out: &mut Vec<u8>) {
-        out.extend_from_slice(&row.key.0.to_le_bytes());
-        let (handled, form) = Form::split(row.handled);
-        if self.has_form {
-            out.push(form as u8);
-        }
-        if self.has_handled {
-            out.extend_from_slice(&handled.to_le_bytes());
-        }
-        if self.has_faults {
-            out.extend_from_slice(&row.faults.to_le_bytes());
-        }
+        self.pack_head(row, out);
         for range in &self.ranges {
             out.extend_from_slice(&row.state[range.clone()]);
         }
@@ -120,6 +116,48 @@ impl Selection {
                 None => out.resize(out.len() + 1 + size, 0),
             }
         }
+    }
+
+    /// Appends the parts of a row that precede its state.
+    #[inline(always)]
+    pub(crate) fn pack_head(&self, row: &Row, out: &mut Vec<u8>) {
+        out.extend_from_slice(&row.key.0.to_le_bytes());
+        let (handled, form) = Form::split(row.handled);
+        if self.has_form {
+            out.push(form as u8);
+        }
+        if self.has_handled {
+            out.extend_from_slice(&handled.to_le_bytes());
+        }
+        if self.has_faults {
+            out.extend_from_slice(&row.faults.to_le_bytes());
+        }
+    }
+
+    fn head_bytes(&self) -> usize {
+        let counters = usize::from(self.has_handled) * HANDLED_BYTES + usize::from(self.has_faults) * FAULTS_BYTES;
+        KEY_BYTES + usize::from(self.has_form) + counters
+    }
+
+    /// Describes the rest of a row as a struct, whose fields may overlap.
+    fn type_of_values(&self) -> Type {
+        let head_bytes = self.head_bytes();
+        let mut fields = Vec::new();
+        for column in self.columns.iter().filter(|column| column.offset >= head_bytes) {
+            let at = (column.offset - head_bytes) as u32;
+            let ty = match &column.kind {
+                Kind::Value(ty) => ty.clone(),
+                other => Type::Array(Box::new(Type::U8), other.size() as u32),
+            };
+            fields.extend(column.is_optional.then(|| Field::new("", at - 1, Type::Bool)));
+            fields.push(Field::new("", at, ty));
+        }
+        Type::Struct(Struct { name: "Row".into(), size: (self.row_bytes - head_bytes) as u32, align: 1, fields })
+    }
+
+    fn with_packing(self, values: &Type) -> Selection {
+        let packed = Packed { head_bytes: self.head_bytes(), values: Packing::of(values) };
+        Selection { packed: packed.values.is_used().then_some(packed), ..self }
     }
 
     /// Appends the line of CSV that names the columns.
@@ -171,7 +209,18 @@ impl Selection {
             columns.push(PackedColumn { name, kind, offset, is_optional: fixed.is_none() });
         }
         let key_type = state.key_type();
-        Selection { columns, key_type, is_whole: false, has_form, has_handled, has_faults, ranges, optional, row_bytes }
+        Selection {
+            columns,
+            key_type,
+            is_whole: false,
+            has_form,
+            has_handled,
+            has_faults,
+            ranges,
+            optional,
+            row_bytes,
+            packed: None,
+        }
     }
 }
 

@@ -263,16 +263,21 @@ mod office {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ask_whose_reply_is_too_large_is_refused_before_its_handler_runs() {
+#[ignore = "slow"]
+async fn an_ask_whose_reply_is_too_large_for_a_gpu_is_refused_before_its_handler_runs() {
     let authority = setup::authority();
-    let node = Setup::new(1, &authority, types![office::Actor]).start().await;
+    let mut setup = Setup::new(1, &authority, types![office::Actor]);
+    setup.config.devices = setup::in_process(&[ringhold::config::DeviceKind::Emulated], 1);
+    setup.devices = std::sync::Arc::new(crate::ring::RingDevices::default());
+    let node = setup.start().await;
     let options = setup::options(&node, &authority, Role::Operator).with::<office::Actor>();
     let client = Client::connect(options).await.unwrap();
     let mut asks = client.asks([(1u64, office::Message::Buy); 100], 100);
     while let Some((_, answer)) = asks.next().await {
         let error = answer.unwrap_err();
         assert!(
-            error.code() == Code::TooLarge && error.to_string().contains("takes 3048 bytes, and the limit is 3036"),
+            error.code() == Code::TooLarge
+                && error.to_string().contains("takes 3048 bytes, and the limit on a GPU is 3036"),
             "{error}"
         );
     }

@@ -186,12 +186,15 @@ async fn metrics_count_what_a_client_has_just_done() {
 }
 
 #[tokio::test]
-async fn a_type_whose_messages_are_too_large_is_refused_at_the_start() {
+async fn a_type_whose_messages_are_too_large_for_a_gpu_is_refused_at_the_start() {
     let authority = authority();
-    let refused = setup(&authority, types![wide::Actor]).try_start().await.err().expect("it does not start");
+    let mut setup = setup(&authority, types![wide::Actor]);
+    setup.config.devices = crate::setup::in_process(&[ringhold::config::DeviceKind::Emulated], 1);
+    let refused = setup.try_start().await.err().expect("it does not start");
     assert_eq!(
         refused.to_string(),
-        "the messages of actor type `wide` take 3048 bytes, and the limit is 3036: make the largest variant smaller"
+        "the messages of actor type `wide` take 3048 bytes, and the limit on a GPU is 3036: make the largest variant smaller, or give the \
+         node only CPU devices"
     );
 }
 

@@ -511,7 +511,7 @@ pub fn frame(mark: u64, messages: &[(Header, Vec<u8>)]) -> Vec<u8> {
             number,
             heard: Hlc(header.hlc),
             to: header.to().into(),
-            len: header.len,
+            len: header.len() as u32,
             kind: header.kind().unwrap(),
         };
         buffer.push_packed(&message, |to| to.copy_from_slice(payload));

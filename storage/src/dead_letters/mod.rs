@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use ringhold_actor::id::TypeId;
-use ringhold_actor::message::{HEADER_BYTES, Header, Reason};
+use ringhold_actor::message::{HEADER_BYTES, Header, PAYLOAD_BYTES_MAX, Reason};
 
 use crate::blocks::hold;
 use crate::shortage::Shortage;
@@ -21,7 +21,11 @@ use crate::shortage::Shortage;
 pub use store::Store;
 
 /// The maximum stored size of a letter, which consists of its payload, the device's name, its detail, its history and 60 bytes.
-pub const LETTER_BYTES_MAX: usize = 64 * 1024;
+pub const LETTER_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + (64 << 10);
+/// A letter is *long* if its stored size exceeds this.
+const PIECE_BYTES: usize = 32 << 10;
+/// Beyond this total size of long letters, the oldest of them are evicted.
+const LONG_BYTES_MAX: usize = 128 << 20;
 
 /// A message that was not handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,15 +197,32 @@ struct Position {
     /// The number of the next letter.
     next: u64,
     totals: Totals,
+    /// The size of each long letter in the queue, and their sum.
+    long: BTreeMap<u64, usize>,
+    long_bytes: usize,
 }
 
 impl Position {
     /// Counts a new letter. Returns its number.
     fn append(&mut self, letter: &DeadLetter) -> u64 {
         *self.totals.by_reason.entry(letter.reason).or_default() += 1;
-        self.numbers.insert(self.next);
+        self.insert(self.next, letter.bytes());
         self.next += 1;
         self.next - 1
+    }
+
+    fn insert(&mut self, number: u64, bytes: usize) {
+        self.numbers.insert(number);
+        if bytes > PIECE_BYTES {
+            self.long.insert(number, bytes);
+            self.long_bytes += bytes;
+        }
+    }
+
+    /// Returns whether the letter was present.
+    fn take(&mut self, number: u64) -> bool {
+        self.long_bytes -= self.long.remove(&number).unwrap_or(0);
+        self.numbers.remove(&number)
     }
 
     fn take_numbers(&mut self, count: u64, lowest: u64) -> u64 {
@@ -216,16 +237,22 @@ impl Position {
         }
     }
 
-    /// Evicts the oldest letters that exceed the bound. Returns their numbers.
+    /// Evicts the oldest letters that exceed a bound. Returns their numbers.
     fn trim(&mut self, kept_max: u64) -> Vec<u64> {
-        let out = (self.numbers.len() as u64).saturating_sub(kept_max);
-        self.totals.evicted += out;
-        (0..out).filter_map(|_| self.numbers.pop_first()).collect()
+        let mut out = Vec::new();
+        loop {
+            let too_many = self.numbers.first().filter(|_| self.numbers.len() as u64 > kept_max);
+            let too_long = self.long.keys().next().filter(|_| self.long_bytes > LONG_BYTES_MAX);
+            let Some(&number) = too_many.or(too_long) else { return out };
+            self.take(number);
+            self.totals.evicted += 1;
+            out.push(number);
+        }
     }
 
     /// Removes these letters, and returns the numbers that were present.
     fn remove(&mut self, numbers: &BTreeSet<u64>, why: Removal) -> Vec<u64> {
-        let out: Vec<u64> = numbers.iter().copied().filter(|number| self.numbers.remove(number)).collect();
+        let out: Vec<u64> = numbers.iter().copied().filter(|number| self.take(*number)).collect();
         *match why {
             Removal::Retried => &mut self.totals.retried,
             Removal::Dropped => &mut self.totals.dropped,

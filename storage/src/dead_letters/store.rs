@@ -1,6 +1,6 @@
 //! The persistent queue, stored in sled 0.34. This module works around these quirks of sled:
 //!
-//! - Values over 64 KiB leak space, so the size of a letter is limited.
+//! - Values over 64 KiB leak space, so a long letter is stored in pieces.
 //! - Opening fails while an earlier handle is still closing, so it is retried.
 //! - A write reaches the operating system with `flush`, and then survives a killed process. That is not an fsync on
 //!   Linux, so a power failure may lose the last letters. The queue itself stays readable.
@@ -18,7 +18,10 @@ use std::time::{Duration, Instant};
 
 use ringhold_actor::message::Reason;
 
-use super::{DeadLetter, DeadLetters, Error, Filter, Listed, Position, Removal, Totals, check, damaged};
+use super::{
+    DeadLetter, DeadLetters, Error, Filter, LONG_BYTES_MAX, Listed, PIECE_BYTES, Position, Removal, Totals, check,
+    damaged,
+};
 use crate::blocks::{self, copy_tree, find_gap, hold, io_at, tree_bytes};
 use crate::opening::{Database, contain_panic, has_data};
 use crate::scratch::Scratch;
@@ -53,20 +56,24 @@ struct State {
     removed: BTreeSet<u64>,
     /// Whether the position differs from the one on the disk.
     moved: bool,
+    /// Whether a letter on the disk may have several pieces.
+    has_pieces: bool,
     failed: Option<String>,
     closing: bool,
 }
 
-/// A letter's key is its number, big-endian. Everything else is under these keys, which are longer.
+/// A letter's key is its number, big-endian. That of each further piece has one more byte, which counts from 1. Everything else is under
+/// these keys, which are longer.
 const POSITION_KEY: &[u8] = b"queue position";
 const TOTALS_KEY: &[u8] = b"queue totals";
 /// sled's default, which existing queues have.
 const SEGMENT_BYTES: usize = 512 << 10;
 const CACHE_BYTES: u64 = 16 << 20;
 /// The maximum number of bytes that are buffered while the disk rejects writes.
-const WAITING_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of letters per write.
+const WAITING_BYTES_MAX: usize = (64 << 20) + LONG_BYTES_MAX;
+/// The maximum number of letters per write, and their maximum size.
 const BATCH_LETTERS: usize = 4_096;
+const BATCH_BYTES: usize = 16 << 20;
 /// The interval between retries of a failed disk.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a flush waits for the disk.
@@ -105,8 +112,15 @@ impl Store {
     pub(super) fn open_sized(path: &Path, kept_max: u64, waiting_bytes_max: usize) -> Result<Store, Error> {
         let db = open(path)?;
         let mut position = contain_panic(|| Ok(read_position(&db, path))).map_err(store("read", path))??;
+        let has_pieces = position.long_bytes > 0;
         let out = position.trim(kept_max);
-        let state = State { moved: !out.is_empty(), removed: out.into_iter().collect(), position, ..State::default() };
+        let state = State {
+            has_pieces,
+            moved: !out.is_empty(),
+            removed: out.into_iter().collect(),
+            position,
+            ..State::default()
+        };
         let shared = Arc::new(Shared {
             path: path.into(),
             kept_max,
@@ -165,24 +179,40 @@ impl Shared {
 
     /// Writes a batch, and returns whether more changes are pending. A failure is also recorded in the state.
     fn write(&self) -> Result<bool, ()> {
-        let (position, letters, removed) = {
+        let (position, letters, removed, has_pieces) = {
             let state = hold(&self.state);
             if !state.moved {
                 return Ok(false);
             }
-            let letters: Vec<_> = state.waiting.iter().take(BATCH_LETTERS).map(|(n, l)| (*n, l.to_bytes())).collect();
-            (state.position.clone_counts(), letters, state.removed.clone())
+            let mut bytes = 0;
+            let first = state.waiting.iter().take(BATCH_LETTERS).take_while(|(_, letter)| {
+                bytes += letter.bytes();
+                bytes <= BATCH_BYTES
+            });
+            let letters: Vec<_> = first.map(|(number, letter)| (*number, letter.to_bytes())).collect();
+            (state.position.clone_counts(), letters, state.removed.clone(), state.has_pieces)
         };
         let mut batch = sled::Batch::default();
         for number in &removed {
             batch.remove(&number.to_be_bytes());
         }
         for (number, bytes) in &letters {
-            batch.insert(&number.to_be_bytes(), bytes.as_slice());
+            for (index, piece) in (0..).zip(bytes.chunks(PIECE_BYTES)) {
+                let key = number.to_be_bytes().into_iter().chain(Some(index).filter(|index| *index > 0));
+                batch.insert(key.collect::<Vec<u8>>(), piece);
+            }
         }
         batch.insert(POSITION_KEY, position.to_bytes());
         batch.insert(TOTALS_KEY, position.more_to_bytes());
-        let done = self.with_db(|db| db.apply_batch(batch).and_then(|()| db.flush()).map(drop), "written");
+        let apply = |db: &sled::Db| {
+            for number in removed.iter().filter(|_| has_pieces) {
+                for key in db.scan_prefix(number.to_be_bytes()).keys() {
+                    batch.remove(key?);
+                }
+            }
+            db.apply_batch(batch).and_then(|()| db.flush()).map(drop)
+        };
+        let done = self.with_db(apply, "written");
         let mut state = hold(&self.state);
         let more = match done {
             Ok(()) => {
@@ -244,6 +274,7 @@ impl DeadLetters for Store {
             }
             let number = state.position.append(letter);
             state.waiting_bytes += letter.bytes();
+            state.has_pieces |= letter.bytes() > PIECE_BYTES;
             state.waiting.insert(number, letter.clone());
             for out in state.position.trim(shared.kept_max) {
                 state.forget_letter(out);
@@ -281,7 +312,7 @@ impl DeadLetters for Store {
             }
             let letter = match waiting.get(&number) {
                 Some(letter) => letter.clone(),
-                None => match shared.with_db(|db| db.get(number.to_be_bytes()), "read")? {
+                None => match shared.with_db(|db| read_letter(db, number), "read")? {
                     Some(bytes) => DeadLetter::from_bytes(&bytes)
                         .ok_or_else(|| damaged(&shared.path, format!("number {number}")))?,
                     // The letter has left the queue in the meantime.
@@ -375,13 +406,22 @@ fn read_position(db: &sled::Db, path: &Path) -> Result<Position, Error> {
     if let Some(bytes) = get(TOTALS_KEY)? {
         position.more_from_bytes(&bytes).ok_or_else(|| damaged(path, "its totals".into()))?;
     }
-    for key in db.iter().keys() {
-        let key = key.map_err(store("read", path))?;
-        if let Ok(number) = <[u8; 8]>::try_from(key.as_ref()) {
-            position.numbers.insert(u64::from_be_bytes(number));
+    let mut sizes: BTreeMap<u64, usize> = BTreeMap::new();
+    for entry in db.iter() {
+        let (key, piece) = entry.map_err(store("read", path))?;
+        if let Some((number, [] | [_])) = key.split_first_chunk() {
+            *sizes.entry(u64::from_be_bytes(*number)).or_default() += piece.len();
         }
     }
+    for (number, bytes) in sizes {
+        position.insert(number, bytes);
+    }
     Ok(position)
+}
+
+fn read_letter(db: &sled::Db, number: u64) -> Result<Option<Vec<u8>>, sled::Error> {
+    let pieces: Vec<_> = db.scan_prefix(number.to_be_bytes()).values().collect::<Result<_, _>>()?;
+    Ok((!pieces.is_empty()).then(|| pieces.concat()))
 }
 
 fn store(doing: &'static str, path: &Path) -> impl FnOnce(sled::Error) -> Error {
@@ -396,7 +436,12 @@ impl Position {
     /// Clones the position without the numbers, which the disk stores as the letters' keys.
     fn clone_counts(&self) -> Position {
         let first = self.numbers.first().copied();
-        Position { numbers: first.into_iter().collect(), next: self.next, totals: self.totals.clone() }
+        Position {
+            numbers: first.into_iter().collect(),
+            next: self.next,
+            totals: self.totals.clone(),
+            ..Position::default()
+        }
     }
 
     fn to_bytes(&self) -> Vec<u8> {
@@ -414,7 +459,7 @@ impl Position {
         let count = |[reason, count]: &[u64; 2]| Some((Reason::from_u8(u8::try_from(*reason).ok()?)?, *count));
         let by_reason = pairs.iter().map(count).collect::<Option<_>>()?;
         let totals = Totals { by_reason, evicted: *evicted, ..Totals::default() };
-        (first <= next).then_some(Position { numbers: BTreeSet::new(), next: *next, totals })
+        (first <= next).then_some(Position { next: *next, totals, ..Position::default() })
     }
 
     fn more_to_bytes(&self) -> Vec<u8> {

@@ -92,6 +92,41 @@ fn a_letter_over_the_limit_is_refused_whole() {
 }
 
 #[test]
+fn long_letters_are_stored_whole_and_only_the_oldest_of_them_are_evicted() {
+    let long = |number: u64| {
+        let (mut letter, payload) = (letter(number, Reason::Malformed), vec![number as u8; 1_000_000]);
+        letter.header = letter.header.with_len(payload.len());
+        DeadLetter { payload, ..letter }
+    };
+    let in_memory = InMemory::new(1_000);
+    in_memory.append(&[letter(0, Reason::NoActor)]).unwrap();
+    for number in 1..=140 {
+        in_memory.append(&[long(number)]).unwrap();
+    }
+    let numbers = in_memory.list(&Filter::default(), 0).unwrap().numbers;
+    assert_eq!((numbers, in_memory.totals().evicted), ((7..=140).rev().chain([0]).collect(), 6));
+
+    let scratch = tempfile::tempdir().unwrap();
+    let all = [long(0), letter(1, Reason::NoActor), long(2)];
+    Store::open(scratch.path(), 10).unwrap().append(&all).unwrap();
+    let read = |queue: &Store| {
+        queue
+            .list(&Filter::default(), 9)
+            .unwrap()
+            .letters
+            .into_iter()
+            .rev()
+            .map(|(_, letter)| letter)
+            .collect::<Vec<_>>()
+    };
+    let queue = Store::open(scratch.path(), 10).unwrap();
+    assert!(read(&queue) == all);
+    assert_eq!(queue.remove(&[0].into(), Removal::Dropped), 1);
+    drop(queue);
+    assert!(read(&Store::open(scratch.path(), 10).unwrap()) == all[1..], "no piece is left");
+}
+
+#[test]
 fn a_damaged_entry_is_reported_not_skipped() {
     let scratch = tempfile::tempdir().unwrap();
     let queue = Store::open(scratch.path(), 10).unwrap();

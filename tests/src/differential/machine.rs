@@ -147,8 +147,7 @@ impl Pair<'_> {
             let events = events.count() as u64;
             let sends = count(Kind::Tell) - events;
             tally.add(Tally { messages: 1, faults, replies: count(Kind::Reply), sends, events, stops });
-            let is_own =
-                |header: &Header| header.to().type_id == schema.type_id() && usize::from(header.len) == message.len();
+            let is_own = |header: &Header| header.to().type_id == schema.type_id() && header.len() == message.len();
             sent.extend(
                 native.messages.into_iter().filter(|(.., header, _)| is_own(header)).map(|(.., payload)| payload),
             );

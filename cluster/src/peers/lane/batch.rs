@@ -12,7 +12,7 @@
 //! | 1 | | the tag |
 //! | 12 | `TO` | the receiving actor: `key` in 8 bytes, `type` in 4 |
 //! | 12 | `FROM` | the sending actor, likewise |
-//! | 4 | `REST` | `len` in 2 bytes, `reason` with the key's [`Form`] from bit 5 on, and `hops` in 1 each |
+//! | 5 | `REST` | `len` in 3 bytes, `reason` with the key's [`Form`] from bit 5 on, and `hops` in 1 each |
 //! | 12 | `NUMBERED` | `from`, `to` and `number` of [`Numbered`]: 2, 2 and 8 bytes |
 //! | 2, 4 or 8 | | the timestamp: a difference from the previous one with `LATER_16` or `LATER_32`, else in full |
 //! | 25 | `TRACED` | the sender's span, and the message's depth in the trace: see [`Header::hops`] |
@@ -22,7 +22,7 @@
 //! neither `NUMBERED` nor `NEXT`, the message has no number.
 
 use ringhold_actor::id::{ActorId, Form, Key, TypeId};
-use ringhold_actor::message::{self, Header, Kind, Reason};
+use ringhold_actor::message::{self, Header, Kind, PAYLOAD_BYTES_MAX, Reason};
 use ringhold_wire::frame::Head;
 use ringhold_wire::trace::{TRACE_BYTES, TraceContext};
 
@@ -39,7 +39,7 @@ const TRACED: u8 = 128;
 const REASON_BITS: u32 = 5;
 
 /// The maximum encoded size of a message, excluding its payload.
-pub(super) const HEAD_BYTES_MAX: usize = 1 + 12 + 12 + 4 + 12 + 8 + TRACE_BYTES + 1;
+pub(super) const HEAD_BYTES_MAX: usize = 1 + 12 + 12 + 5 + 12 + 8 + TRACE_BYTES + 1;
 
 /// The metadata of a message between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl Packed {
 
     #[inline]
     pub fn push(&mut self, envelope: Envelope, header: &Header, payload: &[u8]) {
-        debug_assert!(header.is(Kind::Tell) && header.len as usize == payload.len());
+        debug_assert!(header.is(Kind::Tell) && header.len() == payload.len());
         self.bytes.reserve(HEAD_BYTES_MAX + payload.len());
         let (start, before) = (self.bytes.len(), &mut self.before);
         // SAFETY: each field is written at most once, and space for all of them has just been reserved.
@@ -121,8 +121,9 @@ impl Packed {
             head.put(FROM, id_bytes(header.from()));
         }
         let rest = |header: &Header, hops: u8| {
-            let ([l0, l1], reason) = (header.len.to_le_bytes(), header.reason().map_or(0, |reason| reason as u8));
-            [l0, l1, reason | (header.form() as u8) << REASON_BITS, hops]
+            let [l0, l1, l2, ..] = header.len().to_le_bytes();
+            let reason = header.reason().map_or(0, |reason| reason as u8);
+            [l0, l1, l2, reason | (header.form() as u8) << REASON_BITS, hops]
         };
         if rest(header, envelope.hops) != rest(&before.header, before.hops) {
             head.put(REST, rest(header, envelope.hops));
@@ -156,6 +157,11 @@ impl Packed {
         (before.header, before.hops) = (*header, envelope.hops);
         self.count += 1;
     }
+}
+
+fn payload_bytes([low, middle, high]: [u8; 3]) -> Result<usize, Wrong> {
+    let bytes = u32::from_le_bytes([low, middle, high, 0]) as usize;
+    if bytes <= PAYLOAD_BYTES_MAX { Ok(bytes) } else { Err(Wrong::Batch) }
 }
 
 fn id_bytes(id: ActorId) -> [u8; 12] {
@@ -203,8 +209,8 @@ impl<'a> Messages<'a> {
             }
             messages.read_actors(tag)?;
             if tag & REST != 0 {
-                let [l0, l1, 0, 0] = messages.bytes()? else { return Ok(false) };
-                messages.before.header.len = u16::from_le_bytes([l0, l1]);
+                let [len @ .., 0, 0] = messages.bytes::<5>()? else { return Ok(false) };
+                messages.before.header = messages.before.header.with_len(payload_bytes(len)?);
             }
             messages.read_time(tag)?;
             if messages.before.header.to().is_client() {
@@ -244,15 +250,16 @@ impl<'a> Messages<'a> {
         let [tag] = self.bytes()?;
         self.read_actors(tag)?;
         if tag & REST != 0 {
-            let [l0, l1, reason, hops] = self.bytes()?;
+            let [len @ .., reason, hops] = self.bytes::<5>()?;
             let header = &mut self.before.header;
             let form = Form::from_u8(reason >> REASON_BITS);
             *header = match reason ^ (form as u8) << REASON_BITS {
                 0 => header.without_reason(),
                 reason => header.with_reason(Reason::from_u8(reason).ok_or(Wrong::Batch)?),
             }
-            .with_form(form);
-            (header.len, self.before.hops) = (u16::from_le_bytes([l0, l1]), hops);
+            .with_form(form)
+            .with_len(payload_bytes(len)?);
+            self.before.hops = hops;
         }
         let is_numbered = tag & (NUMBERED | NEXT) != 0;
         if tag & NEXT != 0 {
@@ -304,7 +311,7 @@ impl<'a> Messages<'a> {
 
     #[inline(always)]
     fn read_payload(&mut self) -> Result<&'a [u8], Wrong> {
-        let (payload, rest) = self.rest.split_at_checked(self.before.header.len.into()).ok_or(Wrong::Batch)?;
+        let (payload, rest) = self.rest.split_at_checked(self.before.header.len()).ok_or(Wrong::Batch)?;
         self.rest = rest;
         Ok(payload)
     }

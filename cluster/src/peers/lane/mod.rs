@@ -26,6 +26,7 @@ mod stream;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ringhold_actor::id::TypeId;
 use ringhold_actor::message::Header;
 use ringhold_wire::frame::{FRAME_BYTES_MAX, FRAME_BYTES_TARGET, FrameHeader};
 
@@ -45,7 +46,27 @@ pub const HOPS_MAX: u8 = 8;
 const BATCH_MESSAGES_MAX: u32 = 2048;
 
 /// Any message still fits after a batch that is just under the target.
-const _: () = assert!((FRAME_BYTES_TARGET + HEAD_BYTES_MAX + u16::MAX as usize).next_multiple_of(8) <= FRAME_BYTES_MAX);
+const _: () = assert!(
+    (FRAME_BYTES_TARGET + HEAD_BYTES_MAX + ringhold_actor::message::PAYLOAD_BYTES_MAX).next_multiple_of(8)
+        <= FRAME_BYTES_MAX
+);
+
+/// How many bytes a message may gain when it is converted for a node with another version of its type.
+#[derive(Clone, Debug, Default)]
+pub struct Growth {
+    pub usual_bytes: usize,
+    /// The types whose messages or replies may gain more.
+    pub of_types: Vec<(TypeId, usize)>,
+}
+
+impl Growth {
+    #[inline]
+    fn bytes_max(&self, header: &Header) -> usize {
+        let of = || if header.is_for_dispatcher() { header.reply_type() } else { header.to().type_id };
+        let larger = self.of_types.iter().find(|(type_id, _)| type_id.is_type_of(of()));
+        larger.map_or(self.usual_bytes, |(_, bytes)| *bytes)
+    }
+}
 
 /// A receiving device's progress through the numbered messages from one sending device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,8 +137,9 @@ pub struct Outbound {
     welcomed_by: Option<u64>,
     /// Whether numbered messages were dropped, and must be pushed again for the next stream.
     gave_up: bool,
-    /// The maximum number of bytes by which a message may grow when it is converted to the peer's version of its type.
-    pub grows: usize,
+    pub growth: Growth,
+    /// The most bytes that the open batch may gain.
+    open_growth: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -140,16 +162,20 @@ impl Outbound {
     /// Adds a message to the next batch.
     #[inline]
     pub fn push(&mut self, envelope: Envelope, header: &Header, payload: &[u8]) {
-        let written = self.open.len() + self.grows * self.open.count() as usize;
-        if written >= FRAME_BYTES_TARGET || self.open.count() >= BATCH_MESSAGES_MAX {
+        let growth = self.growth.bytes_max(header);
+        let converted = self.open.len() + self.open_growth + HEAD_BYTES_MAX + payload.len() + growth;
+        let is_full = self.open.len() >= FRAME_BYTES_TARGET || self.open.count() >= BATCH_MESSAGES_MAX;
+        if is_full || converted > FRAME_BYTES_MAX && self.open.count() > 0 {
             self.seal();
         }
+        self.open_growth += growth;
         let before = self.open.len();
         self.open.push(envelope, header, payload);
         self.bytes += self.open.len() - before;
     }
 
     fn seal(&mut self) {
+        self.open_growth = 0;
         // On a busy lane, the next batch will be about as large.
         let next = Packed::with_capacity(self.open.len());
         let open = std::mem::replace(&mut self.open, next);
@@ -288,12 +314,9 @@ pub fn with_payloads(
     mut each: impl FnMut(&Header, &[u8]) -> Option<Vec<u8>>,
 ) -> (FrameHeader, Bytes) {
     let mut packed = Packed::with_capacity(body.len());
-    for (envelope, mut message, payload) in Messages::new(body, header.count) {
+    for (envelope, message, payload) in Messages::new(body, header.count) {
         match each(&message, payload) {
-            Some(payload) => {
-                message.len = payload.len() as u16;
-                packed.push(envelope, &message, &payload);
-            }
+            Some(payload) => packed.push(envelope, &message.with_len(payload.len()), &payload),
             None => packed.push(envelope, &message, payload),
         }
     }

@@ -276,8 +276,9 @@ fn what_is_no_batch_is_refused() {
         bytes
     };
     assert_eq!(why(&with(0, body[0] | 128), header.count), Some(Wrong::Batch), "a tag that does not fit");
-    assert_eq!(why(&with(27, 200), header.count), Some(Wrong::Batch), "an unknown reason");
-    assert_eq!(why(&with(33, 0), header.count), Some(Wrong::Batch), "numbers begin with 1");
+    assert_eq!(why(&with(27, 16), header.count), Some(Wrong::Batch), "a length beyond 20 bits");
+    assert_eq!(why(&with(28, 200), header.count), Some(Wrong::Batch), "an unknown reason");
+    assert_eq!(why(&with(34, 0), header.count), Some(Wrong::Batch), "numbers begin with 1");
     assert_eq!(why(&with(body.len() - 1, 1), header.count), Some(Wrong::Batch), "zeros come last");
     let mut to_client = Outbound::default();
     to_client.push(PLAIN, &self::header(0).with_to(ActorId::new(TypeId::CLIENT, Key(7))), &[]);

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use ringhold_actor::message::{HEADER_BYTES, Header};
+use ringhold_actor::message::Header;
 
 use super::packed::{self, ClientMessage, HEAD_BYTES_MAX, MESSAGES_MAX};
-use super::{FLAG_PACKED, FRAME_BYTES_MAX, FRAME_BYTES_TARGET, FRAME_HEADER_BYTES, FrameHeader, MESSAGE_BYTES_MAX};
+use super::{FLAG_PACKED, FRAME_BYTES_TARGET, FRAME_HEADER_BYTES, FrameHeader};
 
 /// The frames of a node are answers, each as [`ringhold_actor::message::append`] writes it; those of a client are
 /// [packed](super::packed). The frames are complete once they are sealed.
@@ -16,8 +16,8 @@ pub struct FrameBuffer {
     bytes: Vec<u8>,
     /// The offset of the open frame's header; meaningless while `bytes` is empty.
     open: usize,
-    /// The length of `bytes` at which the next frame begins. `bytes` has the capacity for this length and one more message of any
-    /// size. Zero while there is no frame.
+    /// The length of `bytes` at which the next frame begins. `bytes` has the capacity for this length and one more message of up
+    /// to [`SHORT_BYTES_MAX`]. Zero while there is no frame.
     limit: usize,
     /// The open frame's header, except for its length.
     head: FrameHeader,
@@ -26,7 +26,8 @@ pub struct FrameBuffer {
     messages: u64,
 }
 
-const _: () = assert!(HEAD_BYTES_MAX <= HEADER_BYTES);
+/// A payload up to this size needs no check of the capacity.
+const SHORT_BYTES_MAX: usize = 64 << 10;
 
 impl FrameBuffer {
     #[inline]
@@ -87,9 +88,12 @@ impl FrameBuffer {
         {
             self.next_packed_frame(message.number);
         }
-        let (start, len) = (self.bytes.len(), usize::from(message.len));
-        debug_assert!(start < self.limit && self.bytes.capacity() >= self.limit + MESSAGE_BYTES_MAX);
-        // SAFETY: below the limit there is capacity for a message of any size (see `limit`, which only `next_frame`
+        let (start, len) = (self.bytes.len(), message.len as usize);
+        if len > SHORT_BYTES_MAX {
+            self.bytes.reserve(HEAD_BYTES_MAX + len);
+        }
+        debug_assert!(self.bytes.capacity() >= start + HEAD_BYTES_MAX + len);
+        // SAFETY: below the limit there is capacity for a short message (see `limit`, which only `next_frame`
         // raises); all of the message's bytes are written before the length covers them.
         let payload = unsafe {
             let head = packed::write_head(self.bytes.as_mut_ptr().add(start), &self.before, message);
@@ -116,7 +120,7 @@ impl FrameBuffer {
         self.head = head;
         self.open = self.bytes.len();
         self.limit = self.open + FRAME_BYTES_TARGET;
-        self.bytes.reserve(FRAME_BYTES_TARGET + MESSAGE_BYTES_MAX);
+        self.bytes.reserve(FRAME_BYTES_TARGET + HEAD_BYTES_MAX + SHORT_BYTES_MAX);
         self.bytes.resize(self.open + FRAME_HEADER_BYTES, 0);
     }
 
@@ -171,7 +175,7 @@ impl Spare {
 /// retained until they are durable, so there are many buffers, and reused memory is faster than new memory.
 const SPARE_MAX: usize = 320;
 const SPARE_QUIET: usize = 16;
-const SPARE_BYTES_MAX: usize = 4 * FRAME_BYTES_MAX;
+const SPARE_BYTES_MAX: usize = 1 << 20;
 
 struct Lent {
     bytes: Vec<u8>,

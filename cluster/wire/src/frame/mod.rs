@@ -34,7 +34,7 @@ pub mod packed;
 mod reader;
 
 use ringhold_actor::id::{ActorId, Key, TypeId};
-use ringhold_actor::message::{self, HEADER_BYTES};
+use ringhold_actor::message::{self, HEADER_BYTES, PAYLOAD_BYTES_MAX};
 
 pub use buffer::{FrameBuffer, Spare};
 pub use packed::Head;
@@ -43,13 +43,11 @@ pub use reader::{FrameReader, LaneError};
 
 pub const FRAME_HEADER_BYTES: usize = 32;
 /// The largest `len` a frame may have.
-pub const FRAME_BYTES_MAX: usize = 256 << 10;
+pub const FRAME_BYTES_MAX: usize = (1 << 20) + FRAME_BYTES_TARGET;
 /// The `len` at which writers start the next frame. The reader starts to work once it has a complete frame.
 pub const FRAME_BYTES_TARGET: usize = 64 << 10;
-/// The largest message there can be: a payload's length is 16 bits.
-pub const MESSAGE_BYTES_MAX: usize = HEADER_BYTES + (u16::MAX as usize + 1);
 /// Any message still fits into a frame that is just under the target.
-const _: () = assert!(FRAME_BYTES_TARGET + MESSAGE_BYTES_MAX <= FRAME_BYTES_MAX);
+const _: () = assert!(FRAME_BYTES_TARGET + HEADER_BYTES + PAYLOAD_BYTES_MAX <= FRAME_BYTES_MAX);
 
 /// The version of the frame format: the protocol version that introduced it.
 pub const FRAME_VERSION: u8 = 5;
@@ -148,7 +146,7 @@ pub enum FrameError {
     #[error("a message of kind {0} may not come from a client")]
     Kind(u8),
     #[error("a payload of {len} bytes is over the limit of {max}")]
-    Payload { len: u16, max: u32 },
+    Payload { len: u32, max: u32 },
     #[error("a message sets fields that must be zero")]
     Message,
 }

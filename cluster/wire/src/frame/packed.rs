@@ -11,7 +11,7 @@
 //! | 1 | | the tag |
 //! | 8 | `KEY` | the key of the actor that it goes to |
 //! | 4 | `TYPE` | the actor's type |
-//! | 2 | `LEN` | the length of its payload |
+//! | 3 | `LEN` | the length of its payload |
 //! | 1 | `KIND` | its [`Kind`] |
 //! | 2 | `LEAPS` | how many numbers before its own belong to messages on other lanes |
 //! | 8 | `HEARD` | the latest timestamp in any answer that the client had received. For [`Kind::Produced`]: its offset minus its number, wrapping |
@@ -36,7 +36,7 @@ const HEARD: u8 = 32;
 const FORM: u8 = 64;
 
 /// The most bytes that a message takes without its payload.
-pub(super) const HEAD_BYTES_MAX: usize = 1 + 8 + 4 + 2 + 1 + 2 + 8 + 1;
+pub(super) const HEAD_BYTES_MAX: usize = 1 + 8 + 4 + 3 + 1 + 2 + 8 + 1;
 /// The most messages in a frame: a node unpacks a whole frame before it uses any of it.
 pub(super) const MESSAGES_MAX: u32 = 2048;
 
@@ -47,7 +47,7 @@ pub struct ClientMessage {
     pub number: u64,
     pub heard: Hlc,
     pub to: Recipient,
-    pub len: u16,
+    pub len: u32,
     pub kind: Kind,
 }
 
@@ -85,7 +85,7 @@ impl ClientMessage {
     /// The header that it has in the node, if `session` is the client's number there.
     #[inline(always)]
     fn header(&self, session: u32, hlc: Hlc) -> Header {
-        Header::new(self.kind, self.to.id, client_id(session, self.number as u32), self.len.into(), hlc)
+        Header::new(self.kind, self.to.id, client_id(session, self.number as u32), self.len as usize, hlc)
             .with_form(self.to.form)
     }
 }
@@ -143,7 +143,8 @@ pub(super) unsafe fn write_head(start: *mut u8, before: &ClientMessage, message:
         head.put(TYPE, message.to.type_id.0.to_le_bytes());
     }
     if message.len != before.len {
-        head.put(LEN, message.len.to_le_bytes());
+        let [len @ .., _] = message.len.to_le_bytes();
+        head.put(LEN, len);
     }
     if message.kind != before.kind {
         head.put(KIND, [message.kind as u8]);
@@ -203,7 +204,7 @@ impl<'a, T: Fn(TypeId) -> TypeId> Messages<'a, T> {
             self.read_rest(tag, &mut message)?;
         }
         self.before = message;
-        let (payload, rest) = self.rest.split_at_checked(message.len.into()).ok_or(FrameError::Overrun)?;
+        let (payload, rest) = self.rest.split_at_checked(message.len as usize).ok_or(FrameError::Overrun)?;
         self.rest = rest;
         Ok(Some((message, payload)))
     }
@@ -214,7 +215,8 @@ impl<'a, T: Fn(TypeId) -> TypeId> Messages<'a, T> {
             message.to.id.type_id = (self.type_for)(sent);
         }
         if tag & LEN != 0 {
-            message.len = u16::from_le_bytes(self.bytes()?);
+            let [low, middle, high] = self.bytes()?;
+            message.len = u32::from_le_bytes([low, middle, high, 0]);
         }
         if tag & KIND != 0 {
             let [kind] = self.bytes()?;
@@ -316,7 +318,7 @@ impl Checked {
             Kind::Tell | Kind::Every => {}
             Kind::Ask | Kind::Inspect => self.asks += 1,
             Kind::Keyed => {
-                len = Trailer::split(payload).ok_or(FrameError::Message)?.0.len() as u16;
+                len = Trailer::split(payload).ok_or(FrameError::Message)?.0.len() as u32;
                 self.asks += 1;
             }
             Kind::Produced if message.offset() <= OFFSET_MAX => (heard, self.produces) = (Hlc(0), true),
@@ -326,10 +328,10 @@ impl Checked {
                 self.asks += 1;
             }
             Kind::Produced | Kind::ProducerRequest => return Err(FrameError::Message),
-            Kind::Trace if usize::from(message.len) == TRACE_BYTES => {}
+            Kind::Trace if message.len as usize == TRACE_BYTES => {}
             kind => return Err(FrameError::Kind(kind as u8)),
         }
-        if u32::from(len) > payload_bytes_max && message.kind != Kind::Trace {
+        if len > payload_bytes_max && message.kind != Kind::Trace {
             return Err(FrameError::Payload { len, max: payload_bytes_max });
         }
         if message.to.is_client() {

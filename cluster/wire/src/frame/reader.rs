@@ -3,7 +3,7 @@
 use quinn::{ConnectionError, ReadError, RecvStream};
 use tokio::time::Instant;
 
-use super::{FRAME_BYTES_MAX, FRAME_BYTES_TARGET, FRAME_HEADER_BYTES, FrameError, FrameHeader};
+use super::{FRAME_BYTES_TARGET, FRAME_HEADER_BYTES, FrameError, FrameHeader};
 use crate::wire;
 
 /// Why no frame could be read.
@@ -11,7 +11,7 @@ use crate::wire;
 pub enum LaneError {
     #[error(transparent)]
     Frame(#[from] FrameError),
-    #[error("a frame was not complete {} s after it began", wire::FRAME_DEADLINE.as_secs())]
+    #[error("a frame took more than {} s for each 256 KiB", wire::FRAME_DEADLINE.as_secs())]
     TooSlow,
     #[error("the peer reset the lane")]
     Reset,
@@ -43,7 +43,7 @@ impl Default for FrameReader {
 impl FrameReader {
     /// Returns the next frame, or `None` if the peer finished the lane. Cancel-safe: no bytes are lost.
     pub async fn next(&mut self, stream: &mut RecvStream) -> Result<Option<(FrameHeader, &mut [u8])>, LaneError> {
-        let mut deadline = None;
+        let mut began = None;
         let header = loop {
             let frame = self.frame()?;
             if let Some(header) = frame
@@ -54,7 +54,8 @@ impl FrameReader {
             let partial = self.end > self.start;
             let read = stream.read(self.make_room(frame));
             let read = if partial {
-                let deadline = *deadline.get_or_insert_with(|| Instant::now() + wire::FRAME_DEADLINE);
+                let parts = frame.map_or(1, |header| header.len.div_ceil(wire::FRAME_DEADLINE_BYTES).max(1));
+                let deadline = *began.get_or_insert_with(Instant::now) + parts * wire::FRAME_DEADLINE;
                 tokio::time::timeout_at(deadline, read).await.map_err(|_| LaneError::TooSlow)?
             } else {
                 read.await
@@ -86,7 +87,7 @@ impl FrameReader {
         let want = frame.map_or(READ_BYTES, |header| header.len as usize + 2 * FRAME_HEADER_BYTES);
         let want = want.max(self.end + FRAME_HEADER_BYTES);
         if want > self.bytes.len() {
-            self.bytes.resize(2 * FRAME_HEADER_BYTES + FRAME_BYTES_MAX, 0);
+            self.bytes.resize(want.next_multiple_of(READER_BYTES), 0);
         }
         &mut self.bytes[self.end..want]
     }

@@ -5,7 +5,7 @@ use super::*;
 
 const TO: ActorId = ActorId::new(TypeId(7), Key(8));
 
-fn tell(number: u64, len: u16) -> ClientMessage {
+fn tell(number: u64, len: u32) -> ClientMessage {
     ClientMessage { number, heard: Hlc(0), to: TO.into(), len, kind: Kind::Tell }
 }
 
@@ -31,9 +31,9 @@ fn mixed() -> Vec<(ClientMessage, Vec<u8>)> {
         message.number += 1 + u64::from(one_in(3)) + if one_in(900) { 70_000 } else { 0 };
         message.heard.0 += u64::from(one_in(9));
         message.len = if one_in(2_000) {
-            u16::MAX
+            1_000_000
         } else if one_in(5) {
-            i as u16 % 40
+            i as u32 % 40
         } else {
             message.len % 40
         };
@@ -71,13 +71,13 @@ fn a_node_reads_what_a_client_packs() {
     let mut expected = all.iter();
     let mut plain = Vec::new();
     for (header, body) in frames(&packed) {
-        let checked = unpack(&header, body, 3, 65_535, |id| id, &mut plain).unwrap();
+        let checked = unpack(&header, body, 3, 1_000_000, |id| id, &mut plain).unwrap();
         let mut rest = &plain[..];
         let (mut first, mut last, mut asks, mut heard) = (None, header.mark, 0, Hlc(0));
         while let Some((one, payload, after)) = message::split_first(rest) {
             let (message, sent) = expected.next().unwrap();
             let from = client_id(3, message.number as u32);
-            let header = Header::new(message.kind, message.to.id, from, message.len.into(), Hlc(0));
+            let header = Header::new(message.kind, message.to.id, from, message.len as usize, Hlc(0));
             assert_eq!(one, header.with_form(message.to.form));
             assert_eq!(payload, sent);
             first.get_or_insert(message.number);
@@ -94,7 +94,7 @@ fn a_node_reads_what_a_client_packs() {
 #[test]
 fn a_keyed_message_expects_an_answer_and_its_trailer_needs_no_room_in_a_slot() {
     let check = |payload: &[u8]| {
-        let (mut buffer, message) = (FrameBuffer::default(), tell(1, payload.len() as u16));
+        let (mut buffer, message) = (FrameBuffer::default(), tell(1, payload.len() as u32));
         buffer.push_packed(&ClientMessage { kind: Kind::Keyed, ..message }, |to| to.copy_from_slice(payload));
         buffer.seal(0, 0);
         let (header, body) = frames(buffer.bytes())[0];
@@ -142,7 +142,7 @@ fn a_buffer_used_again_holds_only_what_is_new() {
         for number in 1..=3_000u64 {
             buffer.push_packed(&tell(number, 4), |to| to.fill(9));
         }
-        buffer.push_packed(&tell(3_001, u16::MAX), |to| to.fill(round));
+        buffer.push_packed(&tell(3_001, 1_000_000), |to| to.fill(round));
         buffer.push_packed(&tell(3_002, 0), |_| {});
         buffer.seal(0, 0);
         assert_eq!(client_messages(buffer.bytes()).count(), 3_002);

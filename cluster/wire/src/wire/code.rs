@@ -70,7 +70,7 @@ codes! {
     1 UnknownType "unknown_type" => UnknownType, 404 unknown_type, 2, Useless;
     /// The payload is not a message of the actor's type.
     2 Malformed "malformed" => MessageError, 400 invalid, 2, Useless;
-    /// The message, or the reply of its type, exceeds 3,036 bytes.
+    /// The message, or the reply of its type, exceeds 1,000,000 bytes. The limit is 3,036 bytes for a broadcast, and on a GPU.
     3 TooLarge "too_large" => MessageError, 400 invalid, 2, Useless;
     /// The handler divided by zero.
     4 FaultDivisionByZero "fault_division_by_zero" => Fault, 422 fault, 5, Useless;

@@ -164,6 +164,8 @@ pub struct Packed<'a> {
 }
 
 const HEAD_BYTES: usize = 19;
+/// In place of a value's length: the length follows the head, in four bytes.
+const LONG: u16 = u16::MAX;
 
 impl<'a> Packed<'a> {
     /// Appends the event, which must be the content of a message.
@@ -172,10 +174,13 @@ impl<'a> Packed<'a> {
         let mut head = [0; HEAD_BYTES];
         head[..8].copy_from_slice(&self.key.0.to_le_bytes());
         head[8..16].copy_from_slice(&self.at_us.to_le_bytes());
-        head[16..18]
-            .copy_from_slice(&u16::try_from(self.value.len()).expect("a message has a u16 length").to_le_bytes());
+        let value_bytes = u16::try_from(self.value.len()).unwrap_or(LONG);
+        head[16..18].copy_from_slice(&value_bytes.to_le_bytes());
         head[18] = u8::try_from(self.key_text.len()).expect("a trailer has a u8 length");
         out.extend_from_slice(&head);
+        if value_bytes == LONG {
+            out.extend_from_slice(&(self.value.len() as u32).to_le_bytes());
+        }
         out.extend_from_slice(self.value);
         out.extend_from_slice(self.key_text);
     }
@@ -185,7 +190,11 @@ impl<'a> Packed<'a> {
         let (key, rest) = bytes.split_first_chunk()?;
         let (at_us, rest) = rest.split_first_chunk()?;
         let (&[low, high, text_bytes], rest) = rest.split_first_chunk()?;
-        let (value, rest) = rest.split_at_checked(u16::from_le_bytes([low, high]).into())?;
+        let (value_bytes, rest) = match u16::from_le_bytes([low, high]) {
+            LONG => rest.split_first_chunk().map(|(bytes, rest)| (u32::from_le_bytes(*bytes), rest))?,
+            bytes => (bytes.into(), rest),
+        };
+        let (value, rest) = rest.split_at_checked(value_bytes as usize)?;
         let (key_text, rest) = rest.split_at_checked(text_bytes.into())?;
         Some((Packed { key: Key(u64::from_le_bytes(*key)), at_us: u64::from_le_bytes(*at_us), value, key_text }, rest))
     }

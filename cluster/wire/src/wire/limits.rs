@@ -45,6 +45,8 @@ pub const PEER_REQUEST_DEADLINE: Duration = Duration::from_secs(60);
 /// From a frame's first byte to its last, not counting the time in which the node itself does not read. An idle lane may be
 /// silent for any time.
 pub const FRAME_DEADLINE: Duration = Duration::from_secs(10);
+/// A frame gets its deadline once for each of these that it has begun.
+pub const FRAME_DEADLINE_BYTES: u32 = 256 << 10;
 /// After this time without any packet, a peer is considered gone.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval of keep-alives, so that a live connection is never idle for [`IDLE_TIMEOUT`].

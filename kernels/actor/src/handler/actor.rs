@@ -242,6 +242,9 @@ impl<'a> Context<'a> {
     /// Emits an [event](crate::event), which is a value of this actor's `Reply`. The event answers no ask.
     #[inline(always)]
     pub fn emit<R: Plain>(&mut self, event: R) {
+        if R::SIZE > crate::message::PLAIN_BYTES_MAX {
+            return self.outbox.emit_encoded(self.header.to(), &event.to_bytes(), self.key, self.dice.form());
+        }
         let room = self.outbox.reserve_event(self.header.to(), R::SIZE, self.key, self.dice.form());
         // SAFETY: the room has the size of the value.
         unsafe { event.write(room.as_mut_ptr()) };

@@ -33,11 +33,8 @@ impl<'a> Event<'a> {
     }
 }
 
-/// The layout of an event whose value is lost. No actor type has this hash.
+/// The layout of an event whose value is lost. Consumers receive it as a gap. No actor type has this hash.
 pub const LOST_LAYOUT: u64 = u64::MAX;
-
-/// The payload that replaces an event which no longer fits into a slot. Consumers receive it as a gap.
-pub const LOST: [u8; TRAILER_BYTES] = [255, 255, 255, 255, 255, 255, 255, 255, Kind::Tell as u8, 0, 0, 0];
 
 /// Returns the layout hash in an event's payload, or `None` if the event has its type's current layout.
 #[inline]
@@ -108,8 +105,6 @@ mod tests {
         mark_layout(&mut payload, 6);
         assert_eq!(layout_of(&payload), Some(5));
         assert_eq!(Event::read(&header, &payload), Some(Event { value: b"late", key: b"key" }));
-        assert_eq!(Event::read(&header, &LOST), Some(Event { value: b"", key: b"" }));
-        assert_eq!(layout_of(&LOST), Some(LOST_LAYOUT));
     }
 
     #[test]

@@ -13,9 +13,10 @@ use crate::asker::{self, TRAILER_BYTES};
 use crate::hlc::Hlc;
 use crate::id::{ActorId, Key, TypeId};
 use crate::log_line::{LINES_PER_RUN, LogLine};
-use crate::message::{HEADER_BYTES, Header, Kind, Reason};
+use crate::message::{HEADER_BYTES, Header, Kind, PLAIN_BYTES_MAX, Reason};
 use crate::plain::Plain;
 use crate::queue::{Mark, Queue, Streak};
+use crate::registry::Registry;
 
 pub use crate::id::{SHARDS, shard_of};
 pub(crate) use encoded::Encoded;
@@ -135,6 +136,10 @@ pub struct Outbox {
     near: Owner,
     /// The largest payload, in bytes.
     payload_bytes_max: usize,
+    /// The largest payload that is written straight into a queue. Larger ones are packed, or refused.
+    plain_bytes_max: usize,
+    /// The types whose messages and replies are packed.
+    registry: Arc<Registry>,
     /// See [`outputs_max`].
     pub outputs_max: u64,
     owners: Owners,
@@ -196,6 +201,8 @@ impl Outbox {
             worker,
             near: worker,
             payload_bytes_max,
+            plain_bytes_max: payload_bytes_max.min(PLAIN_BYTES_MAX),
+            registry: Arc::default(),
             outputs_max: outputs_max(128),
             owns_all: is_alone(worker, &owners),
             alone: is_alone(worker, &owners),
@@ -231,12 +238,13 @@ impl Outbox {
         Outbox { shared_types, ..self }
     }
 
-    /// Limits the output of a handler for other slots than the default ones.
-    pub fn with_slots(self, slot_bytes: usize) -> Outbox {
-        Outbox { outputs_max: outputs_max(slot_bytes), ..self }
+    /// Packs the large messages and replies of these types, and limits the output of a handler for the slots that they need.
+    pub fn with_types(self, registry: Arc<Registry>, slot_bytes_min: u32) -> Outbox {
+        Outbox { outputs_max: outputs_max(registry.slot_bytes(slot_bytes_min) as usize), registry, ..self }
     }
 
-    /// Returns whether the running handler is within its limit of messages and events. Each of them has taken a stamp.
+    /// Returns whether the running handler is within its limit of messages and events. Each of them has taken a stamp, and a packed
+    /// one a stamp for each slot that it would fill.
     #[inline(always)]
     pub fn has_room(&self) -> bool {
         self.hlc.0.wrapping_sub(self.now.0) <= self.outputs_max
@@ -324,8 +332,8 @@ impl Outbox {
         message: &M,
         key: &[u8],
     ) {
-        if to.type_id != M::Actor::TYPE || M::PAYLOAD_BYTES > self.payload_bytes_max {
-            return self.undeliverable(from, to, *message, key);
+        if to.type_id != M::Actor::TYPE || M::PAYLOAD_BYTES > self.plain_bytes_max {
+            return self.send_indirectly(from, to, *message, key);
         }
         let to = self.with_mark(to);
         self.pass_on_askers(message);
@@ -408,16 +416,16 @@ impl Outbox {
         self.here.pushed() + self.others.iter().map(Queue::pushed).sum::<u64>()
     }
 
-    /// Makes a dead letter of a message that has the wrong type for its receiver, or is too large.
+    /// Sends a message that is large, or has the wrong type for its receiver.
     #[cold]
     #[inline(never)]
-    fn undeliverable<M: MessageOf>(&mut self, from: ActorId, to: ActorId, message: M, key: &[u8]) {
+    fn send_indirectly<M: MessageOf>(&mut self, from: ActorId, to: ActorId, message: M, key: &[u8]) {
         self.send_encoded(from, to, Encoded::new(&message, key));
     }
 
     #[inline(always)]
     pub(crate) fn reply<R: Plain>(&mut self, asked: &Header, reply: &R) {
-        if !self.replies_directly() || R::SIZE > self.payload_bytes_max {
+        if !self.replies_directly() || R::SIZE > self.plain_bytes_max {
             if !self.awaits_reply() {
                 self.replies_unasked += 1;
                 return;
@@ -467,6 +475,7 @@ impl Outbox {
             self.replies_unasked += 1;
             return;
         }
+        let reply = &self.packed_reply(other.unwrap_or(from.type_id), reply);
         let stamp = self.next_stamp();
         if reply.len() + TRAILER_BYTES > self.payload_bytes_max {
             let (header, payload) = asker::answer(from, asker, (Kind::Error, Some(Reason::TooLarge)), &[], stamp);

@@ -381,7 +381,7 @@ unsafe extern "C" fn emit(frame: &mut Frame, own: &Layout, value: *const u8, byt
     let ((header, outbox), value, key) = unsafe {
         (frame.parts(), from_raw_parts(value, bytes), from_raw_parts(frame.state.add(own.state_bytes), own.key_bytes))
     };
-    outbox.reserve_event(header.to(), bytes, key, Form::split(frame.number).1).copy_from_slice(value);
+    outbox.emit_encoded(header.to(), value, key, Form::split(frame.number).1);
 }
 
 extern "C" fn own_type(header: &Header, outbox: &Outbox) -> u64 {

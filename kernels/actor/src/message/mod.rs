@@ -11,8 +11,8 @@ use crate::id::{ActorId, Form, Key, TypeId};
 /// | offset | bytes | field |
 /// |---|---|---|
 /// | 0 | 4 | `lap`: used by a ring or a queue; zero outside them |
-/// | 4 | 2 | `len`: payload bytes |
-/// | 6 | 1 | `kind` |
+/// | 4 | 2 | `len`: the low 16 bits of the payload's length |
+/// | 6 | 1 | `kind` in the low four bits, and the length's further bits in the high four |
 /// | 7 | 1 | `reason` |
 /// | 8 | 8 | `to_key` |
 /// | 16 | 4 | `to_type` |
@@ -24,8 +24,7 @@ use crate::id::{ActorId, Form, Key, TypeId};
 pub struct Header {
     /// Reserved for the ring or queue that holds the message, and zero elsewhere.
     pub lap: u32,
-    /// The length of the payload in bytes.
-    pub len: u16,
+    len: u16,
     kind: u8,
     reason: u8,
     to_key: u64,
@@ -35,6 +34,9 @@ pub struct Header {
     /// The message's [timestamp](Hlc).
     pub hlc: u64,
 }
+
+/// The bits of `kind` that hold the [`Kind`].
+const KIND_BITS: u8 = 0x0f;
 
 /// The size of a [`Header`].
 pub const HEADER_BYTES: usize = size_of::<Header>();
@@ -129,7 +131,7 @@ pub enum Reason {
     /// The payload is not a valid message of the receiver's type.
     #[error("the payload is not a valid message of the actor's type")]
     Malformed = 2,
-    /// The message or its reply exceeds [`PAYLOAD_BYTES_MAX`].
+    /// The message or its reply exceeds [`VALUE_BYTES_MAX`], or the slots of a GPU.
     #[error("the message or its reply is too large")]
     TooLarge = 3,
     /// The handler divided by zero.
@@ -337,7 +339,7 @@ impl Header {
         Header {
             lap: 0,
             len: len as u16,
-            kind: kind as u8,
+            kind: kind as u8 | high_bits(len),
             reason: 0,
             to_key: to.key.0,
             to_type: to.type_id.0,
@@ -350,13 +352,37 @@ impl Header {
     /// Returns the kind, or `None` if its number is invalid, which only happens with bytes from outside.
     #[inline(always)]
     pub fn kind(&self) -> Option<Kind> {
-        Kind::from_u8(self.kind)
+        Kind::from_u8(self.kind & KIND_BITS)
+    }
+
+    /// Returns the length of the payload in bytes.
+    #[inline(always)]
+    #[expect(clippy::len_without_is_empty, reason = "a header is no collection")]
+    pub fn len(&self) -> usize {
+        usize::from(self.len) | usize::from(self.kind & !KIND_BITS) << 12
+    }
+
+    /// Like [`Header::len`], for a header whose `lap` another thread may access.
+    ///
+    /// # Safety
+    /// The other fields are initialised, and do not change meanwhile.
+    #[inline(always)]
+    pub unsafe fn len_at(at: std::ptr::NonNull<Header>) -> usize {
+        // SAFETY: the caller's.
+        unsafe { Header { len: (*at.as_ptr()).len, kind: (*at.as_ptr()).kind, ..Header::default() } }.len()
+    }
+
+    /// Returns a copy for a payload of another length.
+    #[must_use]
+    #[inline]
+    pub fn with_len(self, len: usize) -> Header {
+        Header { len: len as u16, kind: self.kind & KIND_BITS | high_bits(len), ..self }
     }
 
     /// Returns whether the message is of this kind.
     #[inline(always)]
     pub fn is(&self, kind: Kind) -> bool {
-        self.kind == kind as u8
+        self.kind & KIND_BITS == kind as u8
     }
 
     /// Returns whether the payload is a message of the receiver's type, on its way to a handler.
@@ -409,7 +435,7 @@ impl Header {
     #[must_use]
     #[inline]
     pub fn with_kind(self, kind: Kind) -> Header {
-        let changed = Header { kind: kind as u8, reason: self.mark(), ..self };
+        let changed = Header { kind: self.kind & !KIND_BITS | kind as u8, reason: self.mark(), ..self };
         if changed.reason == self.reason { changed } else { changed.with_form(self.form()) }
     }
 
@@ -468,11 +494,11 @@ impl Header {
         mix(mix(mix(0, self.hlc), self.from().key.0), self.to().key.0) | 1
     }
 
-    /// Returns the length and `reason` in one word. For a message without a `reason`, that equals its length.
+    /// Returns the length and `reason` in one word. For a message below 64 KiB without a `reason`, that equals its length.
     #[inline(always)]
     pub fn len_and_reason(&self) -> u32 {
-        let [_, _, _, _, low, high, _, reason, ..] = *self.as_bytes();
-        u32::from_le_bytes([low, high, 0, reason])
+        let [_, _, _, _, low, high, kind, reason, ..] = *self.as_bytes();
+        u32::from_le_bytes([low, high, kind & !KIND_BITS, reason])
     }
 
     /// Marks a reply as made by this former version of its actor's type. The version takes the place of the reason, which a reply
@@ -566,7 +592,7 @@ impl Header {
     /// Returns how many bytes follow this header in a batch: the payload, padded to a multiple of eight.
     #[inline(always)]
     pub fn padded_len(&self) -> usize {
-        (self.len as usize + 7) & !7
+        (self.len() + 7) & !7
     }
 
     /// Returns the encoded header.
@@ -584,11 +610,27 @@ impl Header {
     }
 }
 
+/// Returns the part of a length that a header has in its `kind`.
+#[inline(always)]
+fn high_bits(len: usize) -> u8 {
+    debug_assert!(len < 1 << 20, "a payload's length has 20 bits");
+    (len >> 12) as u8 & !KIND_BITS
+}
+
 /// The size of the largest slot.
 pub const SLOT_BYTES_MAX: usize = 4_096;
 
-/// The largest payload of a message, a reply or an event, on every device.
-pub const PAYLOAD_BYTES_MAX: usize = payload_bytes_max(SLOT_BYTES_MAX);
+/// The largest payload in a ring kernel. Messages and replies with a larger layout travel [packed](crate::schema::packed::payload).
+pub const PLAIN_BYTES_MAX: usize = payload_bytes_max(SLOT_BYTES_MAX);
+
+/// The largest layout of a message or a reply.
+pub const VALUE_BYTES_MAX: usize = 1_000_000;
+
+/// The largest payload: a message or a reply, with everything that may accompany it, such as an asker, a label or an event's key.
+pub const PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX + 1_024;
+
+/// The largest message of a broadcast, as it is sent. Each shard gets a copy.
+pub const BROADCAST_BYTES_MAX: usize = PLAIN_BYTES_MAX;
 
 /// Returns the largest payload in a ring kernel's slots of `slot_bytes`, which carry 12 of each 16 bytes.
 ///
@@ -630,7 +672,7 @@ pub unsafe fn copy_payload(to: *mut u8, payload: &[u8]) {
 /// If the length in the header differs from the payload's.
 #[inline]
 pub fn append(batch: &mut Vec<u8>, header: &Header, payload: &[u8]) {
-    assert_eq!(header.len as usize, payload.len());
+    assert_eq!(header.len(), payload.len());
     let (start, padded) = (batch.len(), header.padded_len());
     batch.reserve(HEADER_BYTES + padded);
     // SAFETY: there is room for the header and the padded payload after `start`, and all of it is written before `set_len`. The
@@ -653,7 +695,7 @@ pub fn split_first(batch: &[u8]) -> Option<(Header, &[u8], &[u8])> {
     let (head, rest) = batch.split_first_chunk::<HEADER_BYTES>()?;
     let header = Header::from_bytes(head);
     let (padded, rest) = rest.split_at_checked(header.padded_len())?;
-    Some((header, &padded[..header.len as usize], rest))
+    Some((header, &padded[..header.len()], rest))
 }
 
 #[cfg(test)]
@@ -675,6 +717,18 @@ mod tests {
         }
         assert!(rest.is_empty());
         assert!(split_first(&batch[..39]).is_none());
+    }
+
+    #[test]
+    fn a_length_and_a_kind_share_a_byte_without_changing_each_other() {
+        for len in [0, 65_535, 65_536, PAYLOAD_BYTES_MAX] {
+            let ask = Header::new(Kind::Ask, ActorId::default(), ActorId::default(), len, Hlc(9));
+            let letter = ask.with_kind(Kind::DeadLetter);
+            assert_eq!((ask.len(), ask.kind(), letter.len()), (len, Some(Kind::Ask), len));
+            assert!(letter.is(Kind::DeadLetter) && letter.with_len(70_000).is(Kind::DeadLetter));
+            assert_eq!(letter.with_len(3).as_bytes()[4..7], [3, 0, 5], "as earlier releases have stored it");
+            assert_eq!(ask.len_and_reason() == len as u16 as u32, len < 65_536);
+        }
     }
 
     #[test]

@@ -3,17 +3,19 @@
 //! A node converts data of a former version before a device gets it. So one conversion serves every kind of device, and a ring
 //! kernel knows only the present layout.
 
+use std::borrow::Cow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::asker::TRAILER_BYTES;
 use crate::carry::{Direction, GONE, Misfit, depends_on_values, lost, refuses_every_value};
 use crate::id::{KeyType, unpadded};
 use crate::plain::Plain;
 use crate::registry::ActorType;
 use crate::schema::lineage::{NEEDS_DEFAULTS, first_required, upgraded};
-use crate::schema::packed::{Packing, Stored};
+use crate::schema::packed::{Packing, Stored, payload};
 use crate::schema::{Field, Schema, Type};
 use crate::stack;
 
@@ -253,6 +255,7 @@ pub struct Version {
     reply: Vec<Step>,
     /// The present state and message.
     now: [Frame; 2],
+    present: Arc<Schema>,
     /// The [view](super::lineage) of a layout that a deploy has replaced. Its steps lead directly to the present layout.
     view: Option<Box<Schema>>,
 }
@@ -272,7 +275,8 @@ impl Frame {
 
     /// Converts the fields of a value of the type `of`, and carries its key and the bytes after it over.
     fn convert(self, to: Frame, steps: &[Step], of: &Type, bytes: &[u8]) -> Result<Vec<u8>, NotConverted> {
-        let (value, behind) = bytes.split_at_checked(self.bytes).ok_or_else(|| NotConverted::NoValue(of.name()))?;
+        let parts = bytes.split_at_checked(self.bytes).filter(|(_, behind)| behind.len() <= TRAILER_BYTES);
+        let (value, behind) = parts.ok_or_else(|| NotConverted::NoValue(of.name()))?;
         let (fields, key) = value.split_at(self.fields_bytes);
         let mut converted = run(steps, fields)?;
         if to.key.is_stored() {
@@ -297,6 +301,7 @@ impl Version {
         // For each part, the nearest later version that has it.
         let mut later = [None; 3];
         let now = [&schema.state, &schema.message].map(|ty| Frame::of(ty, schema.key_type()));
+        let present = Arc::new(schema.clone());
         for former in formers {
             let mut named = |step: Option<Step>, part: Part| {
                 let step = step?;
@@ -335,6 +340,7 @@ impl Version {
                 message,
                 reply,
                 now,
+                present: present.clone(),
                 view: None,
             });
         }
@@ -356,6 +362,7 @@ impl Version {
             message: needed(Step::by_names(view.message.clone(), fields.message)),
             reply: needed(Step::back(fields.reply, view.reply.clone())),
             now: [&now.state, &now.message].map(|ty| Frame::of(ty, now.key_type())),
+            present: Arc::new(now.clone()),
             view: Some(Box::new(view)),
         }
     }
@@ -453,7 +460,9 @@ impl Version {
     /// As [`Version::state`].
     pub fn message(&self, message: &[u8]) -> Result<Vec<u8>, NotConverted> {
         let of = &self.schema.message;
-        Frame::of(of, self.schema.key_type()).convert(self.now[1], &self.message, of, message)
+        let message = unpacked(of, message)?;
+        let converted = Frame::of(of, self.schema.key_type()).convert(self.now[1], &self.message, of, &message)?;
+        Ok(payload::packed(&self.present.message, converted))
     }
 
     /// Converts a reply back to this version.
@@ -462,7 +471,7 @@ impl Version {
     /// As [`Version::state`]. Also if this version had no such variant.
     pub fn reply(&self, reply: &[u8]) -> Result<Vec<u8>, NotConverted> {
         match self.reply.first() {
-            Some(first) => front(&self.reply, &first.from, reply),
+            Some(_) => self.reply_by(&self.reply, &self.present.reply, reply),
             None => Ok(reply.to_vec()),
         }
     }
@@ -473,10 +482,19 @@ impl Version {
     /// As [`Version::reply`].
     pub fn reply_from(&self, then: &Version, reply: &[u8]) -> Result<Vec<u8>, NotConverted> {
         if self.is_direct() {
-            return Step::back(then.fields().reply, self.fields().reply).run(reply);
+            return self.reply_by(&[Step::back(then.fields().reply, self.fields().reply)], &then.schema.reply, reply);
         }
         // The conversion to this version passes through the later ones.
-        run(&self.reply[then.reply.len()..], reply)
+        self.reply_by(&self.reply[then.reply.len()..], &then.schema.reply, reply)
+    }
+
+    /// Converts a reply of the layout `of` to this version, and keeps the bytes that follow it, such as the asker.
+    fn reply_by(&self, steps: &[Step], of: &Type, reply: &[u8]) -> Result<Vec<u8>, NotConverted> {
+        let reply = unpacked(of, reply)?;
+        let (value, behind) = reply.split_at_checked(of.size()).ok_or_else(|| NotConverted::NoValue(of.name()))?;
+        let mut converted = run(steps, value)?;
+        converted.extend_from_slice(behind);
+        Ok(payload::packed(&self.schema.reply, converted))
     }
 
     /// Converts a reply of this version to the layout of a later one, by the names of its fields.
@@ -490,7 +508,8 @@ impl Version {
         }
         let needs_defaults = self.view.as_ref().is_none_or(|view| view.name == NEEDS_DEFAULTS);
         let step = if needs_defaults { Step::back } else { Step::by_names };
-        step(self.fields().reply, later.clone()).run(reply)
+        let converted = step(self.fields().reply, later.clone()).run(&unpacked(&self.schema.reply, reply)?)?;
+        Ok(payload::packed(later, converted))
     }
 
     /// Returns whether converting a message may change more than its layout: a function takes part, or it loses or renames something.
@@ -507,7 +526,9 @@ impl Version {
     pub fn message_for_then(&self, message: &[u8], now: &Schema) -> Result<Vec<u8>, NotConverted> {
         let step = Step::by_names(without_key(now).message, self.fields().message);
         let then = &self.schema;
-        self.now[1].convert(Frame::of(&then.message, then.key_type()), &[step], &now.message, message)
+        let to = Frame::of(&then.message, then.key_type());
+        let converted = self.now[1].convert(to, &[step], &now.message, &unpacked(&now.message, message)?)?;
+        Ok(payload::packed(&then.message, converted))
     }
 }
 
@@ -525,12 +546,8 @@ fn has_same_names(ty: &Type, view: &Type) -> bool {
     }
 }
 
-/// Converts a reply, and keeps the bytes that follow it, such as the asker.
-fn front(steps: &[Step], of: &Type, bytes: &[u8]) -> Result<Vec<u8>, NotConverted> {
-    let (value, behind) = bytes.split_at_checked(of.size()).ok_or_else(|| NotConverted::NoValue(of.name()))?;
-    let mut converted = run(steps, value)?;
-    converted.extend_from_slice(behind);
-    Ok(converted)
+fn unpacked<'a>(of: &Type, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, NotConverted> {
+    payload::unpack(of, bytes).map_err(|_| NotConverted::NoValue(of.name()))
 }
 
 fn run(steps: &[Step], bytes: &[u8]) -> Result<Vec<u8>, NotConverted> {

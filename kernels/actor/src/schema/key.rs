@@ -4,6 +4,7 @@
 //! field: it enlarges the state and the message, like padding. So stored schemas keep their format, code that copies values copies
 //! their keys, and code that visits fields never sees one.
 
+use super::packed::payload;
 use super::{Enum, Schema, Struct, Type};
 use crate::id::{FullKey, Key, KeyType};
 
@@ -22,7 +23,7 @@ impl Schema {
 
     /// Returns the key of this message's receiver.
     pub fn key_in_message(&self, key: Key, payload: &[u8]) -> FullKey {
-        self.key_type().read(key, &self.message, payload)
+        self.key_type().read(key, &self.message, &payload::unpack(&self.message, payload).unwrap_or_default())
     }
 
     /// Returns the schema with another type of keys.

@@ -22,6 +22,7 @@ impl Schema {
     /// original's meaning: the parts that were added are left out, unless they differ from their defaults.
     #[doc(hidden)]
     pub fn write_meaning_as_in(&self, then: &Schema, message: &[u8], out: &mut Vec<u8>) {
+        let message = &*super::packed::payload::unpack(&self.message, message).unwrap_or(message.into());
         if message.len() != self.message.size() || !self.message.accepts(message) {
             return write_bytes(message, out);
         }

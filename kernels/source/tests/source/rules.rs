@@ -252,7 +252,7 @@ fn what_only_a_source_file_or_a_node_forbids_is_refused() {
             "two actor types",
         ),
         (actor("", "let »__item = 1;"), "reserved"),
-        (plain.replace("enum Message { Go }", "enum »Message { Go { bytes: [u8; 4000] } }"), "the limit is 3036"),
+        (plain.replace("enum Message { Go }", "enum »Message { Go { bytes: [u8; 999_997] } }"), "the limit is 1000000"),
         (
             former("v1 { pub struct State { pub k: u8 } pub fn »state(old: State) -> u8 { no::such(old) } }"),
             "built with cargo",

@@ -368,7 +368,7 @@ impl Worker {
                     self.registry.index_of(id.type_id).expect("the node restores types that are registered");
                 let slot = create(&mut self.table, id, type_index).expect(FITS_AGAIN);
                 self.changes.create(slot);
-                let loaded = if self.hot[type_index].packs() {
+                let loaded = if self.hot[type_index].packs {
                     self.restore_packed(slot, state)
                 } else {
                     // SAFETY: the slot is fresh and its type's.

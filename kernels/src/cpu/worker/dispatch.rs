@@ -186,7 +186,7 @@ impl Worker {
     pub(super) fn handle_asked(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, asked: RunFlags) {
         // SAFETY: as for `run_on`.
         let actor = unsafe { self.hot.get_unchecked(slot.as_ref().type_index as usize) };
-        if actor.packs() {
+        if actor.packs {
             self.call_packed(actor.run, actor.flags | asked, slot, at);
         } else {
             self.call(actor.run, actor.flags | asked, slot, at);
@@ -256,7 +256,7 @@ impl Worker {
     pub(super) fn remove(&mut self, slot: NonNull<Slot>) {
         // SAFETY: as for `free`.
         let (id, type_index) = unsafe { (slot.as_ref().id(), slot.as_ref().type_index as usize) };
-        if self.hot[type_index].packs() {
+        if self.hot[type_index].packs {
             self.free_block(slot);
         }
         self.hot[type_index].actors -= 1;

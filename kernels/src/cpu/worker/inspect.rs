@@ -19,7 +19,7 @@ impl Worker {
             return self.send_error(header, Reason::NoActor, &[]);
         };
         // The smallest slots cannot even hold the description of a state.
-        let Some(room) = self.segment.shape().payload_bytes_max().checked_sub(size_of::<Inspected>()) else {
+        let Some(room) = self.segment.shape().piece_bytes_max().checked_sub(size_of::<Inspected>()) else {
             return self.send_error(header, Reason::TooLarge, &[]);
         };
         // SAFETY: the slot came from the table just now.

@@ -30,7 +30,7 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::TypeId;
 use ringhold_actor::message::{HEADER_BYTES, Kind, Reason};
 use ringhold_actor::outbox::{Outbox, Owner, PARKED, RunFlags};
-use ringhold_actor::queue::Queue;
+use ringhold_actor::queue::{CHUNK_BYTES, Queue};
 use ringhold_actor::registry::{ActorType, Registry, Run};
 
 use crate::cpu::table::Table;
@@ -57,6 +57,11 @@ const FETCHED_TOGETHER: u64 = 8;
 
 /// How often a worker checks whether a pause or the wait of its timers has ended. This is also its heartbeat.
 const HOLD_POLL_US: u64 = 10_000;
+
+/// Against the limit of the backlog, a long message counts once more for each of these units. The default then allows 4 GiB of them.
+const BACKLOG_UNIT_BYTES: usize = 256;
+/// While the node has not taken this much of long messages, no handler runs.
+const UNTAKEN_LONG_BYTES_MAX: usize = 64 << 20;
 
 /// One of a device's workers.
 pub struct Worker {
@@ -102,23 +107,19 @@ unsafe impl Send for Worker {}
 struct Hot {
     type_id: TypeId,
     run: Run,
-    /// [`ringhold_actor::message::Header::len_and_reason`] of its messages.
+    /// [`ringhold_actor::message::Header::len_and_reason`] of its messages. If those are packed, it is a value that no header
+    /// has, which closes the fast paths.
     plain: u32,
-    /// The same if the state is in the slot. If the type packs, it is a value that no header has, which closes the fast paths.
+    /// The same, but also closed if the states are packed.
     in_place: u32,
+    /// Whether the states are packed.
+    packs: bool,
     /// The flags with which each run begins.
     flags: RunFlags,
     actors: u64,
     handled: u64,
     faults: u64,
     busy_ns: u64,
-}
-
-impl Hot {
-    #[inline(always)]
-    fn packs(&self) -> bool {
-        self.in_place != self.plain
-    }
 }
 
 /// The bells of a device: every worker's, and the node's.
@@ -161,11 +162,13 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
     let owners = segment.owners();
     let meeting = Arc::new(Barriers::of(count));
     let shared_types: Arc<[TypeId]> = segment.shared_types().into();
+    let plain = |t: &ActorType| if t.messages.is_used() { u32::MAX } else { t.message_bytes as u32 };
     let hot = |t: &ActorType| Hot {
         type_id: t.type_id,
         run: t.run,
-        plain: t.message_bytes as u32,
-        in_place: if t.packing.is_used() { u32::MAX } else { t.message_bytes as u32 },
+        plain: plain(t),
+        in_place: if t.packing.is_used() { u32::MAX } else { plain(t) },
+        packs: t.packing.is_used(),
         flags: if t.undoes_effects { RunFlags::UNDOABLE } else { RunFlags::default() },
         actors: 0,
         handled: 0,
@@ -184,7 +187,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         is_tidying: false,
         outbox: Outbox::new(index as Owner, count, owners.clone(), shape.payload_bytes_max())
             .with_shared_types(shared_types.clone())
-            .with_slots(registry.slot_bytes(shape.slot_bytes) as usize),
+            .with_types(registry.clone(), shape.slot_bytes),
         ingress: resume(segment, index),
         egress: Producer::attach(segment.egress(index)),
         inbox: InboxEnd::new(OwnInbox(siblings.clone(), index)),
@@ -283,7 +286,7 @@ impl Worker {
             self.run_between_batches(0) + self.pass_other_sweeps()
         } else if self.is_backlog_full() {
             self.shed_queued()
-        } else if self.outbox.away.len() as u64 > self.outbox.outputs_max {
+        } else if self.outbox.away.len() as u64 > self.outbox.outputs_max || self.has_untaken_bytes() {
             // The node can enforce its quotas only on the output that it has taken.
             0
         } else {
@@ -382,7 +385,14 @@ impl Worker {
         // Spilled messages that wait for the node do not count, because they include dead letters.
         let for_node = self.outbox.replies.len() + self.outbox.away.len();
         let spilled = self.counts.spill_waiting.saturating_sub(for_node);
-        self.outbox.here.len() + spilled + self.timers.len() > self.segment.shape().waiting_max as usize
+        let others = self.outbox.others.iter().chain([&self.outbox.here, &self.outbox.parked]);
+        let long_bytes = others.map(Queue::long_bytes).sum::<usize>() + self.timers.long_bytes();
+        let backlog = self.outbox.here.len() + spilled + self.timers.len() + long_bytes / BACKLOG_UNIT_BYTES;
+        backlog > self.segment.shape().waiting_max as usize
+    }
+
+    fn has_untaken_bytes(&self) -> bool {
+        self.outbox.replies.long_bytes() + self.outbox.away.long_bytes() > UNTAKEN_LONG_BYTES_MAX
     }
 
     /// Turns a batch of waiting messages into dead letters instead of running them, because their handlers' output would add to the
@@ -391,7 +401,10 @@ impl Worker {
     fn shed_queued(&mut self) -> usize {
         let shape = *self.segment.shape();
         let mut given_up = 0;
-        while given_up < shape.batch as usize && self.outbox.away.len() < shape.waiting_max as usize {
+        while given_up < shape.batch as usize
+            && self.outbox.away.len() < shape.waiting_max as usize
+            && !self.has_untaken_bytes()
+        {
             if self.begin_restored_sweep() {
                 break;
             } else if let Some(front) = self.outbox.here.front() {
@@ -523,7 +536,7 @@ impl Worker {
     fn admits(&mut self) -> bool {
         let shape = self.segment.shape();
         let percent = if self.throttled { shape.low_water_percent } else { shape.high_water_percent };
-        let throttled = self.queued() > shape.inbox_slots as usize * percent as usize / 100;
+        let throttled = self.weight(CHUNK_BYTES) > shape.inbox_slots as usize * percent as usize / 100;
         if throttled != self.throttled {
             self.throttled = throttled;
             self.counts.throttles += u64::from(throttled);
@@ -531,6 +544,13 @@ impl Worker {
             _ = if throttled { all.fetch_add(1, Relaxed) } else { all.fetch_sub(1, Relaxed) };
         }
         !self.throttled || self.segment.node().asks.load(Relaxed) != 0
+    }
+
+    /// Returns the number of queued messages, plus the size of the long ones in units of this many bytes.
+    fn weight(&self, unit_bytes: usize) -> usize {
+        let Outbox { others, here, replies, away, parked, .. } = &self.outbox;
+        let queues = others.iter().chain([here, replies, away, parked]);
+        queues.map(|queue| queue.len() + queue.long_bytes() / unit_bytes).sum()
     }
 
     fn queued(&self) -> usize {

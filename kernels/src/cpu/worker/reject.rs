@@ -11,6 +11,7 @@ use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::outbox::RunFlags;
 use ringhold_actor::queue::parts;
 use ringhold_actor::registry::RunResult;
+use ringhold_actor::schema::packed::payload;
 
 use super::Worker;
 use crate::cpu::table::Slot;
@@ -64,7 +65,7 @@ impl Worker {
         }
         if is_direct || self.forwarded_asker(at).is_some() {
             self.counts.replies += 1;
-            let room = self.segment.shape().payload_bytes_max() - if is_direct { 0 } else { TRAILER_BYTES };
+            let room = self.segment.shape().piece_bytes_max() - if is_direct { 0 } else { TRAILER_BYTES };
             self.answer_error(at, reason, &site.map_or(Vec::new(), |site| site.to_error(room)));
         }
     }
@@ -75,7 +76,9 @@ impl Worker {
         // SAFETY: as for `run` in `dispatch.rs`.
         let (header, payload) = unsafe { parts(at) };
         let of = &self.registry.types()[type_index];
-        if !of.has_timer.as_ref().is_some_and(|has_timer| payload.len() >= of.message_bytes && has_timer(payload)) {
+        let Some(has_timer) = &of.has_timer else { return false };
+        let payload = &of.messages.unpack(payload).unwrap_or_default();
+        if payload.len() < of.message_bytes || !has_timer(payload) {
             return false;
         }
         // A right to answer is only valid if it comes from an actor.
@@ -93,17 +96,21 @@ impl Worker {
 
     pub(super) fn dead_letter(&mut self, header: &Header, payload: &[u8], reason: Reason) {
         self.outbox.dead += 1;
-        self.outbox.away.push(&header.with_kind(Kind::DeadLetter).with_reason(reason), payload);
+        // The node recognises a poison message by its bytes.
+        let of = self.registry.get(header.to().type_id).filter(|_| reason != Reason::Poison);
+        let payload = of.map_or(payload.into(), |of| of.messages.pack(payload));
+        self.outbox
+            .away
+            .push(&header.with_kind(Kind::DeadLetter).with_reason(reason).with_len(payload.len()), &payload);
     }
 
     /// Returns the asker of a message that another actor has forwarded.
     pub(super) fn forwarded_asker(&self, at: NonNull<Header>) -> Option<ActorId> {
         // SAFETY: as for `run` in `dispatch.rs`.
         let (header, payload) = unsafe { parts(at) };
-        let actor = &self.hot[self.registry.index_of(header.to().type_id)?];
-        let is_longer = payload.len() == actor.plain as usize + TRAILER_BYTES;
-        let handed_on = header.is(Kind::Tell) && is_longer && !header.from().is_client();
-        payload.last_chunk().filter(|_| handed_on).map(asker::decode_trailer)
+        let trailer = payload::trailer(payload, self.registry.get(header.to().type_id)?.message_bytes)?;
+        let is_from_actor = header.is(Kind::Tell) && !header.from().is_client();
+        trailer.try_into().ok().filter(|_| is_from_actor).map(asker::decode_trailer)
     }
 
     #[cold]

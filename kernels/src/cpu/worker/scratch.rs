@@ -1,29 +1,57 @@
-//! Converts states between their forms: packed, encoded in their layout, and as handlers use them.
+//! Converts states between their forms: packed, encoded in their layout, and as handlers use them. Unpacks messages too.
 //!
-//! The last two are the same bytes, except for compiled-in types with an `Option` or a tuple, whose layout Rust chooses.
+//! The last two forms of a state are the same bytes, except for compiled-in types with an `Option` or a tuple, whose layout Rust chooses.
 
 use std::mem::MaybeUninit;
 use std::ptr::NonNull;
 use std::slice::{from_raw_parts, from_raw_parts_mut};
 
+use ringhold_actor::message::{HEADER_BYTES, Header};
+use ringhold_actor::queue::parts;
 use ringhold_actor::registry::ActorType;
-use ringhold_actor::schema::packed::Stored;
+use ringhold_actor::schema::packed::{Invalid, Stored, payload};
 
 use crate::cpu::table::blocks::{Handle, Held};
 use crate::cpu::table::{Slot, state_of};
 
 const VALID: &str = "a state is checked before it gets a block";
 
-/// The buffers for one state at a time.
+/// The buffers for one state and one message at a time.
 #[derive(Default)]
 pub(super) struct Scratch {
     /// The state that a handler runs on, aligned to words.
     state: Vec<MaybeUninit<u64>>,
     encoded: Vec<u8>,
     packed: Vec<u8>,
+    /// A header and its payload, aligned to words.
+    message: Vec<u64>,
 }
 
 impl Scratch {
+    /// Returns a message in its plain form. If it was packed, the result is valid until the next call.
+    ///
+    /// # Safety
+    /// A whole message lies at `at`.
+    #[inline]
+    pub unsafe fn plain_message(&mut self, of: &ActorType, at: NonNull<Header>) -> Result<NonNull<Header>, Invalid> {
+        // SAFETY: the caller's.
+        let (header, packed) = unsafe { parts(at) };
+        if !payload::is_packed(packed) {
+            return Ok(at);
+        }
+        let bytes = of.messages.unpacked_bytes(packed);
+        // All of it is cleared, for the same reason as a state.
+        self.message.clear();
+        self.message.resize((HEADER_BYTES + bytes).div_ceil(size_of::<u64>()), 0);
+        let plain = NonNull::from(&mut self.message[..]).cast::<Header>();
+        // SAFETY: there is room for the header and the payload.
+        unsafe {
+            plain.write(header.with_len(bytes));
+            of.messages.unpack_to(packed, from_raw_parts_mut(plain.add(1).cast().as_ptr(), bytes))?;
+        }
+        Ok(plain)
+    }
+
     /// Returns the state that was last packed or taken.
     #[inline(always)]
     pub fn packed(&self) -> &[u8] {

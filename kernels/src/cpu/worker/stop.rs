@@ -5,7 +5,6 @@
 //! whatever arrives later is run, and a later checkpoint contains none of the removed messages. A host that starts from an
 //! earlier checkpoint is sent the order again.
 
-use ringhold_actor::asker::decode_trailer;
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::queue::Queue;
 
@@ -45,8 +44,8 @@ impl Worker {
         let mut askers = Vec::new();
         own.drain(|header, payload| {
             self.dead_letter(header, payload, Reason::Stopped);
-            if let Some((of, behind)) = of.and_then(|of| Some((of, payload.get(of.message_bytes..)?))) {
-                askers.extend((of.askers_in)(payload).into_iter().chain(behind.try_into().ok().map(decode_trailer)));
+            if let Some((in_fields, forwarded)) = of.map(|of| of.askers_of(payload)) {
+                askers.extend(in_fields.into_iter().chain(forwarded));
             }
             true
         });

@@ -19,7 +19,7 @@ use ringhold_actor::queue::parts;
 use ringhold_actor::schema::packed;
 
 use super::dispatch::publish_running;
-use super::{Hot, Worker};
+use super::{BACKLOG_UNIT_BYTES, Hot, Worker};
 use crate::cpu::table::blocks::{Handle, Held};
 use crate::cpu::table::{Cursor, Slot, state_of};
 use crate::segment::bell::wake;
@@ -44,7 +44,7 @@ pub(super) struct Sweep {
     header: Header,
     /// The payload as it was sent, without the key of a receiver.
     payload: Vec<u8>,
-    /// The running tell: a header and the payload, aligned to words.
+    /// The running tell: a header and the plain payload, aligned to words.
     message: Vec<u64>,
     wanted: [bool; SHARDS],
     /// How many of the worker's shards are not wanted. It receives messages for no others.
@@ -160,7 +160,9 @@ impl Worker {
     /// Creates a sweep without shards for messages like this one.
     fn new_sweep(&self, like: NonNull<Header>) -> Box<Sweep> {
         // SAFETY: as for `run` in `dispatch.rs`.
-        let (header, payload) = unsafe { parts(like) };
+        let (header, sent) = unsafe { parts(like) };
+        let of = self.registry.get(header.to().type_id);
+        let payload = of.and_then(|of| of.messages.unpack(sent).ok()).unwrap_or(sent.into());
         let pass = self.registry.index_of(header.to().type_id).map(|type_index| {
             let of = &self.registry.types()[type_index];
             let key = of.schema.key_type();
@@ -172,8 +174,8 @@ impl Worker {
         });
         let mut sweep = Box::new(Sweep {
             header: Header::new(Kind::Tell, header.to(), header.from(), payload.len(), Hlc(header.hlc)),
-            message: vec![0; (HEADER_BYTES + header.padded_len()) / size_of::<u64>()],
-            payload: payload.to_vec(),
+            message: vec![0; (HEADER_BYTES + payload.len()).div_ceil(size_of::<u64>())],
+            payload: sent.to_vec(),
             wanted: [false; SHARDS],
             missing: self.outbox.owners().iter().filter(|owner| usize::from(*owner) == self.index).count(),
             gathered_us: None,
@@ -196,13 +198,13 @@ impl Worker {
             self.sweep = Some(sweep);
             return passed;
         }
-        let is_crowded = self.queued() > self.segment.shape().waiting_max as usize / CROWDED_PARTS;
+        let is_crowded = self.weight(BACKLOG_UNIT_BYTES) > self.segment.shape().waiting_max as usize / CROWDED_PARTS;
         let is_ahead = self.is_ahead_of_stream(now_us);
         if is_ahead {
             // Other messages do not delay a sweep that waits anyway.
             sweep.spare_ns = sweep.spare_ns.max(SPARE_NS);
         }
-        if is_ahead || is_crowded && now_us.abs_diff(sweep.batch_us) < CROWDED_INTERVAL_US {
+        if is_ahead || self.has_untaken_bytes() || is_crowded && now_us.abs_diff(sweep.batch_us) < CROWDED_INTERVAL_US {
             let passed = self.let_pass(&mut sweep);
             self.sweep = Some(sweep);
             return passed + self.run_between_batches(0);
@@ -334,6 +336,8 @@ impl Worker {
             0
         } else if self.is_backlog_full() {
             self.shed_queued()
+        } else if self.has_untaken_bytes() {
+            0
         } else {
             self.run_queued(added + shape.batch as usize) + self.run_inbox(shape.inbox_slots as usize)
         }

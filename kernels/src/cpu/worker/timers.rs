@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Acquire;
 
 use ringhold_actor::message::Header;
 use ringhold_actor::outbox::Timer;
+use ringhold_actor::queue::long_bytes;
 use ringhold_actor::registry::Registry;
 
 use super::Worker;
@@ -49,6 +50,7 @@ pub(super) struct Timers {
     held_new: Vec<Due>,
     holds: u32,
     removed_us: u64,
+    long_bytes: usize,
 }
 
 impl Timers {
@@ -65,7 +67,13 @@ impl Timers {
         self.len() == 0
     }
 
+    /// Returns the size of the [long](long_bytes) messages among the timers.
+    pub(super) fn long_bytes(&self) -> usize {
+        self.long_bytes
+    }
+
     pub(super) fn push(&mut self, due: Due) {
+        self.long_bytes += long_bytes(due.payload.len());
         self.new.push(due);
     }
 
@@ -75,10 +83,12 @@ impl Timers {
     }
 
     pub(super) fn pop(&mut self) -> Option<Due> {
-        if self.new.peek() > self.old.peek() {
-            return self.new.pop();
-        }
-        self.old.pop().inspect(|due| self.removed_us = self.removed_us.max(due.at_us))
+        let due = if self.new.peek() > self.old.peek() {
+            self.new.pop()
+        } else {
+            self.old.pop().inspect(|due| self.removed_us = self.removed_us.max(due.at_us))
+        };
+        due.inspect(|due| self.long_bytes -= long_bytes(due.payload.len()))
     }
 
     /// Sets the earliest timer aside until it is released.
@@ -101,6 +111,13 @@ impl Timers {
     }
 
     pub(super) fn retain(&mut self, mut stays: impl FnMut(&Due) -> bool) {
+        let mut stays = |due: &Due| {
+            let stays = stays(due);
+            if !stays {
+                self.long_bytes -= long_bytes(due.payload.len());
+            }
+            stays
+        };
         let mut old_stays = |due: &Due| {
             let stays = stays(due);
             if !stays {

@@ -170,7 +170,7 @@ impl Worker {
         self.watch.is_due = took >= TIMING_INTERVAL_US * 1_000;
     }
 
-    /// Runs a message that has a mark in its header, or an unexpected length.
+    /// Runs a message that has a mark in its header, or an unexpected length, or may be packed.
     #[cold]
     #[inline(never)]
     pub(super) fn run_marked(&mut self, mut slot: NonNull<Slot>, at: NonNull<Header>) {
@@ -183,7 +183,13 @@ impl Worker {
             return self.not_handled(at, Reason::KeyCollision, None);
         }
         held.handled = header.form().join(held.handled);
-        if u32::from(header.len) != self.hot[type_index].plain {
+        let of = &self.registry.types()[type_index];
+        // SAFETY: as for `run_on`.
+        let Ok(at) = (unsafe { self.scratch.plain_message(of, at) }) else {
+            return self.not_handled(at, Reason::Malformed, None);
+        };
+        // SAFETY: the scratch keeps the message until the next one runs.
+        if unsafe { at.as_ref() }.len() != of.message_bytes {
             let Some(asker) = self.forwarded_asker(at) else { return self.not_handled(at, Reason::Malformed, None) };
             self.outbox.asker = asker;
             return self.handle_asked(slot, at, RunFlags::ASKED | RunFlags::HANDED_ON);

@@ -6,10 +6,10 @@ use std::time::Duration;
 use ringhold_actor::actor::MessageOf;
 use ringhold_actor::id::FullKey;
 use ringhold_actor::message::{Header, Kind, Reason};
-use ringhold_actor::plain::Plain;
 use tokio::time::{Instant, timeout_at};
 
 use super::asks::Ticket;
+use super::encoding::decode;
 use super::error::AskError;
 use super::{Client, Code, Reply, refusal, typed_name};
 
@@ -31,7 +31,7 @@ impl Asked {
     pub(super) async fn typed_reply<M: MessageOf>(&mut self, key: &FullKey) -> Result<Reply<M>, AskError> {
         let name = typed_name::<M>(key);
         let malformed = |payload: &[u8]| AskError::Reply { actor: name(), bytes: payload.len() };
-        self.reply(&name, |payload| Reply::<M>::from_bytes(payload).ok_or_else(|| malformed(payload))).await
+        self.reply(&name, |payload| decode::<M::Actor>(payload).ok_or_else(|| malformed(payload))).await
     }
 
     /// Waits for the answer. Cancelling loses nothing: it can be called again.

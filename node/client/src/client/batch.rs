@@ -13,6 +13,7 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::Recipient;
 use ringhold_actor::id::shard_of;
 use ringhold_actor::message::Kind;
+use ringhold_actor::schema::packed::payload::Codec;
 use ringhold_wire::wire::ASKS_MAX;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -25,6 +26,8 @@ use super::{AskError, Client, Error, Shared, WINDOW};
 
 /// The most messages that are pushed under one lock, so that other senders get their turn.
 const AT_ONCE: usize = 2_048;
+/// Likewise, the size of the layouts that are packed under one lock.
+const PACKED_AT_ONCE_BYTES: usize = 4 << 20;
 /// A batch exceeds [`WINDOW`] only while its client has fewer asks in flight than this. That leaves slots for a second batch and
 /// for single asks.
 const WIDE_WINDOW: u32 = ASKS_MAX / 8 * 5;
@@ -43,10 +46,24 @@ pub trait Messages: Sync {
     /// Writes a message into `payload`, which is zeroed, in the layout of its type.
     fn write(&self, row: usize, payload: &mut [u8]);
 
+    /// Returns the codec that packs the messages after they are written, if their layout is large.
+    #[doc(hidden)]
+    fn codec(&self) -> Option<&Codec> {
+        None
+    }
+
     /// Returns the name of a message's receiver, for errors.
     fn name(&self, row: usize) -> String {
         format!("{:?}", self.to(row).0)
     }
+}
+
+/// Returns a row's receiver, and its message as it is sent.
+pub(super) fn encode_row(messages: &(impl Messages + ?Sized), row: usize) -> (Recipient, Vec<u8>) {
+    let (to, size) = messages.to(row);
+    let mut payload = vec![0; size];
+    messages.write(row, &mut payload);
+    (to, messages.codec().map(|codec| codec.pack(&payload).into_owned()).unwrap_or(payload))
 }
 
 /// Why a batch ended early.
@@ -107,7 +124,7 @@ impl Client {
         Ok(())
     }
 
-    /// Asks all of these messages, and passes each row with its answer to `each`, in order. [`WINDOW`] asks are in flight, and up to
+    /// Asks all of these messages, and passes each row with its answer to `each`, in order, as [`Client::ask_raw`] returns it. [`WINDOW`] asks are in flight, and up to
     /// 10,240 while answers are quick, so that some run while others are committed.
     ///
     /// Each ask times out `limit` after it is sent. `each` runs under a lock of the client, so it must not wait or use
@@ -236,6 +253,7 @@ impl Shared {
             _ => most,
         };
         let kind = if asking.is_some() { Kind::Ask } else { Kind::Tell };
+        let mut packed_bytes = 0;
         for row in first..messages.rows().min(first + most) {
             let (to, size) = messages.to(row);
             let shard = shard_of(to.key) as u16;
@@ -251,7 +269,13 @@ impl Shared {
                 }
                 break;
             }
-            let write = |payload: &mut [u8]| messages.write(row, payload);
+            let packed = messages.codec().map(|_| encode_row(messages, row).1);
+            packed_bytes += packed.as_ref().map_or(0, |_| size);
+            let size = packed.as_ref().map_or(size, Vec::len);
+            let write = |payload: &mut [u8]| match &packed {
+                Some(packed) => payload.copy_from_slice(packed),
+                None => messages.write(row, payload),
+            };
             let wakes = match offsets {
                 Some(offsets) => outbox.push_produced(index, (to, size), offsets.of(row), write),
                 None => outbox.push(index, (to, size), kind, heard, said, write),
@@ -264,6 +288,9 @@ impl Shared {
                 woken.push(link.clone());
             }
             pushed += 1;
+            if packed_bytes >= PACKED_AT_ONCE_BYTES {
+                break;
+            }
         }
         drop((asking, outbox));
         woken.iter().for_each(|link| link.writer.notify_one());

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use ringhold_actor::actor::{Actor, MessageOf};
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, Key, SHARDS, TypeId};
+use ringhold_actor::message::BROADCAST_BYTES_MAX;
 use ringhold_actor::message::{Kind, Reason};
 use ringhold_actor::schema::Schema;
 use ringhold_wire::network::BoxFuture;
@@ -148,12 +149,13 @@ impl Client {
         if !self.is_registered::<M>() {
             return Err(Error::NotRegistered { name: M::Actor::NAME });
         }
-        let mut payload = message.to_bytes();
-        payload.resize(M::PAYLOAD_BYTES, 0);
-        Ok(payload)
+        Ok(super::encode(None, &message))
     }
 
     async fn broadcast(&self, of: TypeId, payload: &[u8]) -> Result<Sent, Error> {
+        if payload.len() > BROADCAST_BYTES_MAX {
+            return Err(Error::TooLarge { len: payload.len(), max: BROADCAST_BYTES_MAX });
+        }
         let shared = self.shared();
         let full = |outbox: &Outbox| {
             outbox

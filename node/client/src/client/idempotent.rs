@@ -13,10 +13,12 @@ use ringhold_wire::network::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::asked::Asked;
+use super::batch::encode_row;
 use super::durable::shards_of;
+use super::encoding::encode;
 use super::many::LIMIT_MAX;
 use super::shared::Extra;
-use super::{AskError, Client, Code, Error, Messages, Reply, full_key, invalid, refusal, typed_name, write_message};
+use super::{AskError, Client, Code, Error, Messages, Reply, full_key, invalid, refusal, typed_name};
 
 /// Few, because the batches of all HTTP requests share one client's slots for asks.
 const ROWS_IN_FLIGHT: usize = 256;
@@ -92,8 +94,8 @@ impl Idempotent {
     }
 
     fn encode<M: MessageOf>(&self, key: impl AsKey, message: M) -> Result<(FullKey, Recipient, Vec<u8>), Error> {
-        let (key, mut payload) = (full_key::<M, _>(key)?, vec![0; M::PAYLOAD_BYTES]);
-        write_message(&key, &message, &mut payload);
+        let key = full_key::<M, _>(key)?;
+        let payload = encode(Some(&key), &message);
         let to = self.client.typed::<M>(&key)?;
         Ok((key, to, payload))
     }
@@ -229,13 +231,6 @@ impl Idempotent {
         let ticket = timeout_at(began + limit, shared.when_room(push)).await.map_err(late)??;
         Ok(Asked { client: self.client.clone(), ticket: Some(ticket), deadline: began + limit, limit })
     }
-}
-
-fn encode_row(messages: &(dyn Messages + Sync), row: usize) -> (Recipient, Vec<u8>) {
-    let (to, size) = messages.to(row);
-    let mut payload = vec![0; size];
-    messages.write(row, &mut payload);
-    (to, payload)
 }
 
 fn batch_name() -> String {

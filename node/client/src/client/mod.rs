@@ -42,6 +42,7 @@ mod durable;
 #[doc(hidden)]
 pub mod dynamic;
 mod edit;
+mod encoding;
 mod error;
 mod every;
 mod idempotent;
@@ -82,6 +83,7 @@ use asked::Asked;
 pub use batch::{BatchError, Messages};
 pub use consumer::{Consumer, Event, EventBatch, Gap};
 pub use edit::{EditError, Edited, Existing, Import, ImportOptions};
+use encoding::{Outgoing, encode};
 #[doc(hidden)]
 pub use error::each;
 pub use error::{AskError, Error};
@@ -351,7 +353,10 @@ impl Client {
         };
         let to = key.recipient(M::Actor::TYPE);
         let pushed = match self.is_registered::<M>() {
-            true => self.shared().push_tell(to, M::PAYLOAD_BYTES, |payload| write_message(&key, &message, payload)),
+            true => {
+                let message = Outgoing::new(&key, &message);
+                self.shared().push_tell(to, message.bytes(), |payload| message.write(payload))
+            }
             false => Pushed::Not,
         };
         match pushed {
@@ -362,8 +367,7 @@ impl Client {
 
     #[cold]
     fn tell_later<M: MessageOf>(&self, key: FullKey, message: M) -> Tell<'_, M> {
-        let mut payload = vec![0; M::PAYLOAD_BYTES];
-        write_message(&key, &message, &mut payload);
+        let payload = encode(Some(&key), &message);
         let later = async move { self.tell_raw(self.typed::<M>(&key)?, &payload).await };
         Tell { later: Some(Box::pin(later)), messages: PhantomData }
     }
@@ -383,7 +387,8 @@ impl Client {
     pub fn try_tell<M: MessageOf>(&self, key: impl AsKey, message: M) -> Result<bool, Error> {
         let key = full_key::<M, _>(key)?;
         let to = self.typed::<M>(&key)?;
-        let told = self.shared().try_tell(to, M::PAYLOAD_BYTES, |payload| write_message(&key, &message, payload))?;
+        let message = Outgoing::new(&key, &message);
+        let told = self.shared().try_tell(to, message.bytes(), |payload| message.write(payload))?;
         Ok(told.is_some())
     }
 
@@ -423,19 +428,21 @@ impl Client {
         limit: Duration,
     ) -> Result<Option<Asked>, AskError> {
         let to = self.typed::<M>(key)?;
-        let ticket = self.shared().try_ask(to, M::PAYLOAD_BYTES, |payload| write_message(key, &message, payload))?;
+        let message = Outgoing::new(key, &message);
+        let ticket = self.shared().try_ask(to, message.bytes(), |payload| message.write(payload))?;
         let deadline = Instant::now() + limit;
         Ok(ticket.map(|ticket| Asked { client: self.clone(), ticket: Some(ticket), deadline, limit }))
     }
 
     async fn send_ask<M: MessageOf>(&self, key: &FullKey, message: M, deadline: Duration) -> Result<Asked, AskError> {
         let to = self.typed::<M>(key)?;
-        let write = |payload: &mut [u8]| write_message(key, &message, payload);
-        self.push_ask(to, M::PAYLOAD_BYTES, deadline, write, &typed_name::<M>(key)).await
+        let message = Outgoing::new(key, &message);
+        let write = |payload: &mut [u8]| message.write(payload);
+        self.push_ask(to, message.bytes(), deadline, write, &typed_name::<M>(key)).await
     }
 
     /// Like [`Client::ask_with`], for an actor type known only by its schema. The message and the reply are in that
-    /// type's layout.
+    /// type's layout. A reply whose layout exceeds 3,036 bytes is packed: see [`unpack`](ringhold_actor::schema::packed::payload::unpack).
     pub fn ask_raw<'a>(
         &'a self,
         to: impl Into<Recipient>,
@@ -567,16 +574,6 @@ fn invalid(text: impl ToString) -> Error {
 #[inline(always)]
 fn full_key<M: MessageOf, K: AsKey>(key: K) -> Result<FullKey, Error> {
     FullKey::of::<M::Actor, K>(key).map_err(|why| invalid(format!("invalid key for `{}`: {why}", M::Actor::NAME)))
-}
-
-#[inline(always)]
-fn write_message<M: MessageOf>(key: &FullKey, message: &M, payload: &mut [u8]) {
-    let (fields, room) = payload.split_at_mut(M::SIZE);
-    // SAFETY: the slice has SIZE bytes.
-    unsafe { message.write(fields.as_mut_ptr()) };
-    if M::Actor::KEY.is_stored() {
-        key.fill(room);
-    }
 }
 
 fn typed_name<M: MessageOf>(key: &FullKey) -> impl Fn() -> String {

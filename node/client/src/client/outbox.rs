@@ -124,7 +124,7 @@ impl Outbox {
         let number = self.begin(index, to, said);
         self.pushed = number;
         let unsent = &mut self.links[index].unsent;
-        unsent.frames.push_packed(&ClientMessage { number, heard, to, len: size as u16, kind }, write);
+        unsent.frames.push_packed(&ClientMessage { number, heard, to, len: size as u32, kind }, write);
         if !kind.is_one_way() {
             unsent.last_ask = number;
         } else {
@@ -184,7 +184,7 @@ impl Outbox {
         let out = &mut self.links[index];
         out.unsent.decides = true;
         let CallerTrace::Recorded(context) = said else { return number };
-        let message = ClientMessage { number, heard: Hlc(0), to, len: TRACE_BYTES as u16, kind: Kind::Trace };
+        let message = ClientMessage { number, heard: Hlc(0), to, len: TRACE_BYTES as u32, kind: Kind::Trace };
         out.unsent.frames.push_packed(&message, |payload| payload.copy_from_slice(&context.to_bytes()));
         self.traces += 1;
         number + 1

@@ -169,6 +169,7 @@ impl RowBatch {
                     set.extend(Some(id).filter(|id| id.type_id == TIMERS));
                     !is_asker(id, registry)
                 });
+                timer.payload = actor.messages.pack(&timer.payload).into_owned();
             }
             if has_ids {
                 let stays = &mut |id: ActorId| !is_asker(id, registry) && (id.type_id != TIMERS || set.contains(&id));
@@ -192,9 +193,8 @@ impl RowBatch {
                 None => message.to_vec(),
                 Some(former) => former.message(message).map_err(|why| invalid(why.to_string()))?,
             };
-            if !actor.schema.message.is_valid(&payload) {
-                return Err(invalid("its message is invalid".into()));
-            }
+            let plain = actor.messages.unpack(&payload).ok().filter(|plain| actor.schema.message.is_valid(plain));
+            let payload = plain.ok_or_else(|| invalid("its message is invalid".into()))?.into_owned();
             Ok(ImportedTimer { key, due_us: word(bytes, 0), stamp: word(bytes, 8), payload })
         };
         if encoded.is_empty() {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use ringhold_actor::clock::{MonotonicClock, SteadyClock};
 use ringhold_actor::id::ActorId;
-use ringhold_actor::message::{Header, Kind, PAYLOAD_BYTES_MAX, Reason, split_first};
+use ringhold_actor::message::{Header, Kind, Reason, VALUE_BYTES_MAX, split_first};
 use ringhold_cluster::failpoint;
 use ringhold_wire::frame::{DELAYED, session_and_number};
 use ringhold_wire::idempotency::without_key;
@@ -23,7 +23,6 @@ use crate::config::Overflow;
 use crate::device::Device;
 use crate::device::dispatcher::{Admitted, Dispatcher, Produced, Sender};
 use crate::device::idempotency::Keyed;
-use crate::device::lanes::ALWAYS_RETAINED_BYTES;
 use crate::device::stamps::present_us;
 use crate::runtime::failpoint::Failpoint;
 
@@ -138,6 +137,11 @@ impl Ingress for Router {
                     rest = after;
                     continue;
                 }
+                // A whole frame of such asks could cause gigabytes of replies.
+                if dispatcher.long_reply_bytes(&header).is_some() && session.is_behind_with_answers() {
+                    full = true;
+                    break;
+                }
                 let offset = offset_of(&header);
                 header.hlc = 0;
                 if header.is(Kind::Ask) {
@@ -199,11 +203,8 @@ impl Ingress for Router {
                         self.shedder.count(reason);
                         let again_in =
                             dispatcher.again_in().map(|again_in| format!("again in {} s", again_in.as_secs()));
-                        let reply_bytes =
-                            dispatcher.oversized_reply_bytes(&header).filter(|_| reason == Reason::TooLarge);
-                        let too_large =
-                            |bytes| format!("its reply takes {bytes} bytes, and the limit is {PAYLOAD_BYTES_MAX}");
-                        let text = again_in.or(reply_bytes.map(too_large));
+                        let text = again_in
+                            .or_else(|| dispatcher.explain_large_reply(&header).filter(|_| reason == Reason::TooLarge));
                         let header = if keyed.is_some() { as_refused(sent) } else { header };
                         self.turn_away(&header, payload, reason, text.as_deref(), &mut letters);
                     }
@@ -260,8 +261,7 @@ impl Ingress for Router {
     fn allows_wide_batches(&self) -> bool {
         // All devices have the same policy.
         let blocks = |device: &Device| device.dispatcher.lock().queues.flow().policy().overflow == Overflow::Block;
-        self.registry.types().iter().all(|of| of.reply_bytes <= ALWAYS_RETAINED_BYTES)
-            && self.devices().iter().next().is_some_and(|device| blocks(device))
+        self.devices().iter().next().is_some_and(|device| blocks(device))
     }
 
     fn is_revoked(&self, serial: &[u8]) -> bool {
@@ -282,7 +282,7 @@ impl Ingress for Router {
         About {
             node: self.name.clone(),
             home: Home { id: self.cluster.id(), number: self.cluster.number() },
-            payload_bytes_max: PAYLOAD_BYTES_MAX as u32,
+            payload_bytes_max: VALUE_BYTES_MAX as u32,
             types: self.registry.types().iter().map(|t| TypeLayout::of(&t.schema)).collect(),
         }
     }

@@ -29,7 +29,7 @@ use std::time::Duration;
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::TypeId;
 use ringhold_actor::id::fnv1a;
-use ringhold_actor::message::{Header, Kind, PAYLOAD_BYTES_MAX, Reason, append, split_first};
+use ringhold_actor::message::{Header, Kind, PLAIN_BYTES_MAX, Reason, append, split_first};
 use ringhold_actor::registry::Registry;
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::state::State;
@@ -249,7 +249,7 @@ impl Router {
         }
         if header.is(Kind::Ask) || header.is(Kind::Inspect) {
             let text = text.unwrap_or_default().as_bytes();
-            let text = &text[..text.len().min(PAYLOAD_BYTES_MAX)];
+            let text = &text[..text.len().min(PLAIN_BYTES_MAX)];
             let answer =
                 Header::new(Kind::Error, header.from(), header.to(), text.len(), self.now()).with_reason(reason);
             self.sessions.answer(answer, text);

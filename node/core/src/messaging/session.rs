@@ -500,7 +500,12 @@ impl Session {
     }
 
     fn has_room(&self) -> bool {
-        self.asks_waiting.load(SeqCst) < self.asks_max && self.outgoing.lock().frames.len() < ANSWER_BYTES_MAX
+        self.asks_waiting.load(SeqCst) < self.asks_max && !self.is_behind_with_answers()
+    }
+
+    /// Returns whether so many answers wait for the client to read them that no more should be made.
+    pub(crate) fn is_behind_with_answers(&self) -> bool {
+        self.outgoing.lock().frames.len() >= ANSWER_BYTES_MAX
     }
 
     /// Swaps the buffer of outgoing frames for an empty one.

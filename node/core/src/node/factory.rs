@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringhold_actor::id::TypeId;
-use ringhold_actor::message::slot_bytes_for;
-use ringhold_actor::registry::{ActorType, Registry};
+use ringhold_actor::message::{PLAIN_BYTES_MAX, slot_bytes_for};
+use ringhold_actor::registry::{ActorType, Registry, TooLarge};
 use ringhold_cluster::jobs::Jobs;
 use ringhold_kernels::gpu::budget;
 use ringhold_kernels::ring_kernel::{Plan, THREADS_MIN};
@@ -93,6 +93,7 @@ impl DeviceFactory {
     /// The device is not available, or its checkpoints cannot be read.
     pub fn make(&self, About { name, kept_as, index, number }: About, planned: &Planned) -> Result<NewDevice, Error> {
         let device = &planned.device;
+        check_fits(&self.registry, device.kind)?;
         let keeps = match &self.checkpoints {
             Some(store) => Some(self.keeps(&kept_as, number, store)?),
             None => None,
@@ -247,6 +248,14 @@ impl NewDevice {
     pub fn copy(&self, tasks: &CriticalTasks) -> Option<AbortHandle> {
         let copies = self.copies.clone()?;
         Some(tasks.spawn(format!("copies the checkpoints of device `{}`", self.device.name), copies.run()))
+    }
+}
+
+/// Checks that a device of this kind can carry the messages and events of all types.
+pub(super) fn check_fits(registry: &Registry, kind: DeviceKind) -> Result<(), TooLarge> {
+    match kind {
+        DeviceKind::Auto | DeviceKind::Cpu => Ok(()),
+        DeviceKind::Cuda | DeviceKind::Emulated => registry.check_slots(PLAIN_BYTES_MAX),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Checks a node's actor types against its configuration and its stored actors.
 
 use ringhold_actor::id::TypeId;
-use ringhold_actor::message::PAYLOAD_BYTES_MAX;
+use ringhold_actor::message::VALUE_BYTES_MAX;
 use ringhold_actor::registry::Registry;
 use ringhold_actor::tenant::Tenant;
 use ringhold_storage::checkpoints::{self, Checkpoints, Mismatch, replica_name};
@@ -21,10 +21,10 @@ pub(super) fn check_actor_types(config: &Config, registry: &Registry) -> Result<
         let threads = wide.schema.threads_per_actor;
         return Err(Error::TooManyThreads(wide.schema.name.clone(), threads, most));
     }
-    registry.check_payloads(PAYLOAD_BYTES_MAX)?;
-    for actor in registry.types().iter().filter(|actor| actor.reply_bytes > PAYLOAD_BYTES_MAX) {
+    registry.check_values()?;
+    for actor in registry.types().iter().filter(|actor| actor.reply_bytes > VALUE_BYTES_MAX) {
         tracing::warn!(
-            "the replies of actor type `{}` take {} bytes, and the limit is {PAYLOAD_BYTES_MAX}: every ask to it is refused",
+            "the replies of actor type `{}` take {} bytes, and the limit is {VALUE_BYTES_MAX}: every ask to it is refused",
             actor.schema.name,
             actor.reply_bytes,
         );

@@ -162,7 +162,7 @@ impl ChangesReader {
                 batch.deleted.push((key, names.as_mut().map(|names| names.deleted(key)).unwrap_or_default()));
             }
             Seen::Actor { key, .. } if known.has(key) => {
-                let matches = selector.select(seen, |row, selection| selection.pack(row, &mut batch.rows));
+                let matches = selector.send(seen, &mut batch.rows);
                 if !matches && *unmatched {
                     batch.unmatched.push((key, if names.is_some() { selector.name(seen) } else { String::new() }));
                 }
@@ -189,7 +189,7 @@ impl ChangesReader {
         let mut batch = Batch::default();
         let is_more = scan.step(|seen| {
             if shards.has(seen.key()) {
-                self.selector.select(seen, |row, selection| selection.pack(row, &mut batch.rows));
+                self.selector.send(seen, &mut batch.rows);
             }
         })?;
         if !is_more {

@@ -45,6 +45,8 @@ struct Sorting {
 struct First {
     most: usize,
     entries: Vec<Box<[u8]>>,
+    /// The memory that they take.
+    bytes: usize,
     /// An entry that is too large already.
     bound: Option<Box<[u8]>>,
 }
@@ -59,8 +61,8 @@ impl TableReader {
     pub fn new(of: Arc<Committed>, selector: Selector, order: Option<&str>, limit: u64) -> Result<TableReader, NoPage> {
         let order = order.map(|text| Order::parse(text, &selector.actor_type().schema.state));
         let sorting = order.transpose().map_err(|why| NoPage::refused(Code::InvalidRequest, why))?.map(|order| {
-            let fit = SORTED_BYTES / (order.key_bytes() + selector.selection.row_bytes() + ENTRY_BYTES);
-            let first = First { most: limit.min(fit as u64).max(1) as usize, entries: Vec::new(), bound: None };
+            let most = usize::try_from(limit).unwrap_or(usize::MAX).max(1);
+            let first = First { most, entries: Vec::new(), bytes: 0, bound: None };
             Sorting { order, first, sorted: VecDeque::new(), after: None, has_more: true }
         });
         Ok(TableReader { left: Some(limit), sorting, ..TableReader::counting(of, selector) })
@@ -71,12 +73,10 @@ impl TableReader {
         for () in chunks_of_page() {
             let is_more = scan.step(|seen| {
                 if *left != Some(0) && of.shards.has(seen.key()) {
-                    *matched += u64::from(selector.select(seen, |row, selection| {
-                        if let Some(left) = left {
-                            *left -= 1;
-                            selection.pack(row, rows);
-                        }
-                    }));
+                    let matches =
+                        if left.is_some() { selector.send(seen, rows) } else { selector.select(seen, |_, _| {}) };
+                    *matched += u64::from(matches);
+                    *left = left.map(|left| left - u64::from(matches));
                 }
             })?;
             if !is_more || *left == Some(0) {
@@ -106,7 +106,7 @@ impl TableReader {
                         order.push_key(row, &mut entry);
                         // Keys are unique, so they alone decide.
                         if after.as_ref().is_none_or(|after| entry[..] > after[..]) && first.takes(&entry) {
-                            selection.pack(row, &mut entry);
+                            selection.send(row, &mut entry);
                             first.push(&entry);
                         }
                     });
@@ -149,15 +149,19 @@ impl First {
 
     fn push(&mut self, entry: &[u8]) {
         self.entries.push(entry.into());
-        if self.entries.len() > self.most + self.most / 2 {
+        self.bytes += ENTRY_BYTES + entry.len();
+        if self.entries.len() > self.most.saturating_add(self.most / 2) || self.bytes > SORTED_BYTES / 2 * 3 {
             self.drop_surplus();
         }
     }
 
     fn drop_surplus(&mut self) {
-        if self.entries.len() > self.most {
-            self.entries.select_nth_unstable(self.most);
-            self.bound = self.entries.drain(self.most..).next();
+        let fit = self.entries.len() * SORTED_BYTES / self.bytes.max(1);
+        let kept = self.most.min(fit).max(1);
+        if self.entries.len() > kept {
+            self.entries.select_nth_unstable(kept);
+            self.bound = self.entries.drain(kept..).next();
+            self.bytes = self.entries.iter().map(|entry| ENTRY_BYTES + entry.len()).sum();
         }
     }
 
@@ -165,6 +169,7 @@ impl First {
     fn take(&mut self) -> (VecDeque<Box<[u8]>>, bool) {
         self.drop_surplus();
         self.entries.sort_unstable();
+        self.bytes = 0;
         (std::mem::take(&mut self.entries).into(), self.bound.take().is_some())
     }
 }

@@ -85,6 +85,20 @@ impl Selector {
         matches
     }
 
+    /// Appends an actor's row to `rows` as it is sent, if it matches. Returns whether it does.
+    #[inline]
+    pub fn send(&mut self, seen: Seen<'_>, rows: &mut Vec<u8>) -> bool {
+        if let Seen::Actor { key, handled, faults, state: Stored::Packed(state), layout_hash } = seen
+            && layout_hash == self.layout.hash
+            && self.filter.is_none()
+            && self.selection.sends_stored()
+        {
+            self.selection.send_stored(&Row { key, handled, faults, state }, rows);
+            return true;
+        }
+        self.select(seen, |row, selection| selection.send(row, rows))
+    }
+
     /// Returns whether keys are text, and the client reads them.
     pub fn has_names(&self) -> bool {
         self.selection.key_type().is_stored() && self.selection.names().contains(&"_name")

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ringhold_actor::message::PAYLOAD_BYTES_MAX;
+use ringhold_actor::message::VALUE_BYTES_MAX;
 use ringhold_actor::schema::translated::is_translation;
 use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::link::TypeFigures;
@@ -27,7 +27,7 @@ pub fn status(router: &Router, uptime: Duration) -> Status {
         at_us: router.network.wall_us(),
         uptime_ms: uptime.as_millis() as u64,
         slot_bytes: router.slot_bytes,
-        payload_bytes_max: PAYLOAD_BYTES_MAX as u32,
+        payload_bytes_max: VALUE_BYTES_MAX as u32,
         actor_types: router.registry.types().len() as u32,
         devices: router.routes.present().map(|d| d.status()).collect(),
         dead_letters_kept: router.letters_kept(),

@@ -98,7 +98,9 @@ pub async fn list(nodes: &Arc<Nodes>, query: &Query) -> Answer {
     });
     let found = found.await.at_least_one()?;
     let of_nodes = found.answered.iter().map(|(node, (found, ..))| (*node, &found.letters[..])).collect();
-    let (page, older) = merge(of_nodes, limit.min(LETTERS_MAX - 1) as usize);
+    let has_more =
+        |node: &NodeNumber| matches!(&found.answered[node], (of, ..) if of.matching > of.letters.len() as u64);
+    let (page, older) = merge(of_nodes, has_more, limit.min(LETTERS_MAX - 1) as usize);
     let senders = page.iter().filter_map(|(_, letter)| sender(letter));
     let keys = Keys::look_up(nodes, &types, senders.collect()).await;
     let letters = page.into_iter().map(|(node, letter)| {
@@ -115,11 +117,17 @@ pub async fn list(nodes: &Arc<Nodes>, query: &Query) -> Answer {
 }
 
 /// Takes the newest letters of all nodes, and returns where the others begin. It keeps each node's order, so that none is skipped.
-fn merge(mut left: BTreeMap<NodeNumber, &[DeadLetter]>, limit: usize) -> (Vec<(NodeNumber, &DeadLetter)>, Bounds) {
+/// If a node has more letters than it has listed, its last one is left for the next page.
+fn merge(
+    mut left: BTreeMap<NodeNumber, &[DeadLetter]>,
+    has_more: impl Fn(&NodeNumber) -> bool,
+    limit: usize,
+) -> (Vec<(NodeNumber, &DeadLetter)>, Bounds) {
     let mut page = Vec::new();
     while page.len() < limit
         && let Some((node, letters)) =
             left.iter_mut().max_by_key(|(_, letters)| letters.first().map(|first| first.at_us))
+        && (letters.len() > 1 || !has_more(node))
         && let Some(letter) = letters.split_off_first()
     {
         page.push((*node, letter));

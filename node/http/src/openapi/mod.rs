@@ -26,7 +26,7 @@ const ACCEPTED: &str = "It is durable, or only admitted if the type is `fast`. I
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
 
 const ABOUT: &str = "The actors and tables of a Ringhold cluster, as `ringhold http` serves them. Integers have up to 64 bits: use a \
-                     JSON parser that keeps them exact, or `integers=string`. A request has at most 1 MiB. After 429 or 503 it is safe to send a message \
+                     JSON parser that keeps them exact, or `integers=string`. A request has at most 8 MiB. After 429 or 503 it is safe to send a message \
                      again; after 504 it may have been handled, so send it again only if it had an `Idempotency-Key`.";
 
 const EVENTS: &str = "Server-sent events, each with one JSON value. `rows`: actors that have changed. `deleted`, `unmatched`: actors \

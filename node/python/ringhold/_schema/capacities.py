@@ -15,7 +15,7 @@ NESTED_ENTRIES = 16
 """For a collection inside another or inside a record, where capacities multiply."""
 UNNAMED = "OverflowError: the value exceeds its default capacity"
 
-# The largest payload, less a tag, a timer or an asker in the message, and the trailer of a forwarded ask or an event.
+# The largest payload on a GPU, less a tag, a timer or an asker in the message, and the trailer of a forwarded ask or an event.
 _FIELD_BYTES_MAX = 3036 - 8 - 16 - 12
 _GROWTH = 4
 
@@ -77,7 +77,10 @@ def fits(fields: Sequence[t.Type], key: t.Type) -> bool:
 
 
 def fitted(fields: Sequence[t.Type], key: t.Type) -> list[t.Type]:
-    """Shrinks the collections of a message or a reply until it fits into the largest slot."""
+    """Shrinks the collections of a message or a reply until it fits into the largest slot, so that it runs on a GPU.
+
+    If it cannot fit, it keeps its capacities.
+    """
 
     def limited(part: t.Text | t.Container) -> t.Type:
         if isinstance(part, t.Text) or part.size <= entries:
@@ -85,11 +88,11 @@ def fitted(fields: Sequence[t.Type], key: t.Type) -> list[t.Type]:
         cause = f"a message holds only {entries} of these entries: send fewer, or declare shorter text in them"
         return replace(part, size=entries, full=f"OverflowError: {cause}")
 
-    for entries in range(ENTRIES, 0, -1):  # noqa: B007
+    for entries in range(ENTRIES, 0, -1):
         smaller = [_mapped(of, limited) for of in fields]
         if fits(smaller, key):
-            break
-    return smaller
+            return smaller
+    return list(fields)
 
 
 def layout(of: t.Type) -> tuple[int, int]:

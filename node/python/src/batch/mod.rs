@@ -19,6 +19,8 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 use ringhold_actor::id::{ActorId, Form, FullKey, Key, KeyType, Recipient, TypeId, UntypedKey};
+use ringhold_actor::message::PLAIN_BYTES_MAX;
+use ringhold_actor::schema::packed::payload::Codec;
 use ringhold_actor::schema::{Field, Schema, Shape, Type, Variant};
 use ringhold_client::client::{AskError, BatchError, Error, Messages};
 use tokio::task::yield_now;
@@ -53,6 +55,7 @@ struct Rows {
     keys: Keys,
     /// The message with the fields that are the same in all rows, and zeros for the others.
     template: Vec<u8>,
+    codec: Option<Codec>,
     /// The others, by their offsets.
     columns: Vec<(usize, Source)>,
     /// A value that was valid when it was checked was not when it was sent.
@@ -126,7 +129,8 @@ impl Batch {
         });
         let (columns, type_id) = (columns.collect::<PyResult<_>>()?, schema.type_id());
         let (has_changed, sent) = Default::default();
-        let mut rows = Rows { schema, type_id, count: 1, keys, template, columns, has_changed, sent };
+        let codec = (template.len() > PLAIN_BYTES_MAX).then(|| Codec::of(&schema.message));
+        let mut rows = Rows { codec, schema, type_id, count: 1, keys, template, columns, has_changed, sent };
         rows.count = rows.common_length(py)?;
         Ok(Batch { actors: actors.unbind(), rows: Arc::new(rows) })
     }
@@ -322,6 +326,10 @@ impl Messages for Rows {
         for (offset, source) in &self.columns {
             self.write_checked(source, row, &mut payload[*offset..][..source.size]);
         }
+    }
+
+    fn codec(&self) -> Option<&Codec> {
+        self.codec.as_ref()
     }
 
     fn name(&self, row: usize) -> String {

@@ -8,6 +8,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 use pyo3::{IntoPyObjectExt, ffi};
 use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::schema::packed::payload::Codec;
 use ringhold_actor::schema::{Field, Scalar, Schema, Shape, Type};
 use ringhold_actor::{suggest, time};
 use ringhold_client::client::{AskError, BatchError};
@@ -22,6 +23,7 @@ const FAILED: i32 = -1;
 /// Collects answers, in the order of their rows.
 pub struct Collector {
     schema: Arc<Schema>,
+    codec: Codec,
     rows: usize,
     /// An `i32` for each row so far.
     tags: Vec<u8>,
@@ -50,6 +52,9 @@ pub struct Answers {
 #[pyclass(frozen, module = "ringhold._native")]
 pub struct Memory(pub Vec<u8>);
 
+/// A reply is copied in such pieces, without those that are only zeros.
+const PIECE_BYTES: usize = 1_024;
+
 impl Collector {
     pub fn new(schema: Arc<Schema>, rows: usize) -> PyResult<Collector> {
         let variants = vec![Vec::new(); super::variants(&schema.reply).len()];
@@ -59,7 +64,7 @@ impl Collector {
             PyMemoryError::new_err(format!("the replies of {rows} rows do not fit in memory: ask in smaller batches"))
         })?;
         tags.shrink_to(rows * 4);
-        Ok(Collector { schema, rows, tags, variants, errors: Vec::new() })
+        Ok(Collector { codec: Codec::of(&schema.reply), schema, rows, tags, variants, errors: Vec::new() })
     }
 
     pub fn answered(&self) -> usize {
@@ -68,18 +73,25 @@ impl Collector {
 
     pub fn push(&mut self, row: usize, answer: Result<&[u8], AskError>, actor: impl FnOnce() -> String) {
         let (ty, size) = (&self.schema.reply, self.schema.reply.size());
-        let valid = answer.and_then(|reply| match ty.accepts(reply) {
-            true => Ok(&reply[..size]),
-            false => Err(AskError::Reply { actor: actor(), bytes: reply.len() }),
+        let valid = answer.and_then(|reply| {
+            let plain = self.codec.unpack(reply).ok().filter(|plain| ty.accepts(plain));
+            plain.ok_or_else(|| AskError::Reply { actor: actor(), bytes: reply.len() })
         });
         let tag = match valid {
             Ok(reply) => {
-                let tag = tag_at(reply, 0);
+                let tag = tag_at(&reply, 0);
                 let replies = &mut self.variants[tag as usize];
                 if replies.is_empty() {
                     *replies = vec![0; self.rows * size];
                 }
-                replies[row * size..][..size].copy_from_slice(reply);
+                // Pages that are not written take no memory.
+                for (to, from) in
+                    replies[row * size..][..size].chunks_mut(PIECE_BYTES).zip(reply[..size].chunks(PIECE_BYTES))
+                {
+                    if size <= PIECE_BYTES || *from != [0; PIECE_BYTES][..from.len()] {
+                        to.copy_from_slice(from);
+                    }
+                }
                 tag
             }
             Err(error) => {
@@ -130,8 +142,15 @@ impl Answers {
         if variants.len() != super::variants(&schema.reply).len() || !(0..rows).all(is_valid) {
             return Err(invalid());
         }
-        Collector { schema: Arc::new(schema), rows, tags: tags.to_vec(), variants, errors: Vec::new() }
-            .finish(py, type_names, None)
+        Collector {
+            codec: Codec::of(&schema.reply),
+            schema: Arc::new(schema),
+            rows,
+            tags: tags.to_vec(),
+            variants,
+            errors: Vec::new(),
+        }
+        .finish(py, type_names, None)
     }
 
     /// Returns the schema, the names of all actor types, and the memory of each variant.

@@ -14,8 +14,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_actor::id::{ActorId, Recipient, TypeId};
+use ringhold_actor::id::{ActorId, Recipient};
 use ringhold_actor::schema::Schema;
+use ringhold_actor::schema::packed::payload::Codec;
 use ringhold_table::Row;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
@@ -105,7 +106,7 @@ pub fn tell(globals: &Globals, args: TellArgs, output: Output) -> Result<u8, Fai
         };
         let skipped = opened.as_ref().map_or(0, Producer::position);
         let unfinished = report::unfinished(&loader.input, rows, "reached the cluster");
-        let refused = send(admin, (opened, is_resumed), &loader, found.type_id, rows, &mut stop).await;
+        let refused = send(admin, (opened, is_resumed), &loader, &found.schema, rows, &mut stop).await;
         let also = if unfinished.is_some() { "The last line was left out, because no line break ends it" } else { "" };
         let warning = refused.map_err(|failure| failure.and(also))?.warning();
         warning.iter().for_each(|line| note(line));
@@ -148,11 +149,12 @@ async fn send(
     admin: &Admin,
     (mut producer, is_resumed): (Option<Producer>, bool),
     loader: &Arc<Loader>,
-    type_id: TypeId,
+    schema: &Schema,
     total: u64,
     stop: &mut Stop,
 ) -> Result<Refused, Failure> {
     let client = producer.as_ref().map_or(admin.client(), Producer::client).clone();
+    let (type_id, codec) = (schema.type_id(), Codec::of(&schema.message));
     let mut delivery = Delivery::new(&client);
     let skipped = producer.as_ref().map_or(0, Producer::position);
     let finish = async |delivery: &mut Delivery, producer: &mut Option<Producer>| {
@@ -167,9 +169,10 @@ async fn send(
         let tell = async |batch: Batch| {
             for row in batch.rows().skip(skipped.saturating_sub(seen) as usize) {
                 let to = Recipient { id: ActorId::new(type_id, row.key), form: row.form };
+                let payload = codec.pack(row.bytes);
                 match &mut producer {
-                    Some(producer) => delivery.produce(producer, to, row.bytes).await?,
-                    None => delivery.tell(to, row.bytes).await?,
+                    Some(producer) => delivery.produce(producer, to, &payload).await?,
+                    None => delivery.tell(to, &payload).await?,
                 }
             }
             seen += batch.rows().len() as u64;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use ringhold_actor::registry::Registry;
 use ringhold_actor::schema::packed::Packing;
+use ringhold_actor::schema::packed::payload::Codec;
 use ringhold_actor::schema::{Schema, Type};
 use ringhold_actor::suggest;
 use ringhold_storage::scratch::Scratch;
@@ -231,6 +232,7 @@ struct Spool {
     filter: Option<Filter>,
     writer: RowWriter,
     message_bytes: usize,
+    messages: Codec,
     timers: Timers,
 }
 
@@ -260,6 +262,7 @@ impl Spools {
             filter,
             writer,
             message_bytes: schema.message.size(),
+            messages: Codec::of(&schema.message),
             timers: Timers::default(),
         }))
     }
@@ -278,6 +281,7 @@ impl Spools {
                     );
                     return Err(Failure::new(exit::FAILED, what));
                 }
+                let payload = spool.messages.unpack(payload).unwrap_or_default();
                 // A forwarded ask loses its asker.
                 if let Some(message) = payload.get(..spool.message_bytes) {
                     spool.timers.push(header.to().key, due_us, header.hlc, message);

@@ -8,6 +8,7 @@ mod filters;
 mod formats;
 mod keys;
 mod model;
+mod sent;
 mod times;
 
 use std::sync::Arc;

@@ -1,9 +1,10 @@
-//! Fuzzes the readers of the wire protocol, of the node's checkpoint records, and of the directories of backups and
+//! Fuzzes the readers of the wire protocol, of packed messages, of the node's checkpoint records, and of the directories of backups and
 //! actor exports.
 
 mod directories;
 #[path = "../../../../storage/tests/fuzzer/mod.rs"]
 mod fuzzer;
+mod payloads;
 mod records;
 mod wire;
 

@@ -92,7 +92,8 @@ fn a_frame_of_a_client_is_refused_or_has_whole_messages_with_increasing_numbers(
     for number in [1, 2, 3, 7, 8, 300] {
         let kind = if number % 2 == 0 { Kind::Ask } else { Kind::Tell };
         let (header, payload) = message(kind, number % 10);
-        let message = ClientMessage { number, heard: Hlc(number / 4), to: header.to().into(), len: header.len, kind };
+        let message =
+            ClientMessage { number, heard: Hlc(number / 4), to: header.to().into(), len: header.len() as u32, kind };
         buffer.push_packed(&message, |to| to.copy_from_slice(&payload));
     }
     buffer.seal(0, 0);

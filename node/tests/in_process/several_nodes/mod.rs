@@ -2,6 +2,7 @@
 
 mod actors;
 mod failovers;
+mod long;
 mod replicas;
 mod shards;
 mod stops;

@@ -41,7 +41,9 @@ fn a_valid_file_is_summarised_with_the_layouts_of_the_macro() {
         "{text}"
     );
     let reply = "pub enum Reply { Read { amounts: [u64; 380] } }\n    pub fn handle";
-    check(METERS.replace("pub fn handle", reply), &[]).ends(0).prints("A reply exceeds 3036 bytes");
+    check(METERS.replace("pub fn handle", reply), &[]).ends(0).prints("exceeds 3036 bytes, so it needs CPU devices");
+    let reply = reply.replace("380", "125_000");
+    check(METERS.replace("pub fn handle", &reply), &[]).ends(0).prints("A reply exceeds 1000000 bytes");
 }
 
 #[test]
@@ -60,7 +62,12 @@ fn a_slot_must_hold_an_event_with_its_key_and_trailer() {
     assert_eq!((event_bytes, slot_bytes), (None, Some(128)));
     assert_eq!(sizes(source(9, "emit")), (Some(40 + 9 + 12), Some(256), layout));
     assert_eq!(sizes(source(8, "emit")).1, Some(128));
-    assert_refused(source(753, "emit"), "invalid_source", "the events take 3037 bytes, and the limit is 3036");
+    assert_eq!(sizes(source(753, "emit")).1, None);
+    assert_refused(
+        source(250_000, "emit"),
+        "invalid_source",
+        "the events take 1000004 bytes, and the limit is 1000000",
+    );
 }
 
 #[test]

@@ -22,10 +22,10 @@ pub fn guards(http: &Http) {
     raw("GET /tables/account HTTP/1.0\r\nHost: localhost\r\n\r\n").fails(400, "invalid", "HTTP/1.1");
 
     let padded = |bytes: usize| " ".repeat(bytes - 4) + "Read";
-    http.post("/actors/account/alice/ask", padded(1 << 20)).json(200);
-    http.post("/actors/account/eve/ask", padded(8 << 20)).fails(413, "too_large", "1 MiB");
+    http.post("/actors/account/alice/ask", padded(8 << 20)).json(200);
+    http.post("/actors/account/eve/ask", padded(16 << 20)).fails(413, "too_large", "8 MiB");
     let head = "POST /actors/account/eve/ask HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
-    raw(&format!("{head}100001\r\n{}\r\n0\r\n\r\n", padded((1 << 20) + 1))).fails(413, "too_large", "1 MiB");
+    raw(&format!("{head}800001\r\n{}\r\n0\r\n\r\n", padded((8 << 20) + 1))).fails(413, "too_large", "8 MiB");
     http.get("/actors/account/eve").fails(404, "no_actor", "");
 }
 

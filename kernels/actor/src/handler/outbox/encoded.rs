@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use super::{LATER_ONE_IN, Outbox, RunFlags, TRACED_PER_MS, Timer};
+use super::{LATER_ONE_IN, OUTPUT_BYTES_MAX, Outbox, RunFlags, TRACED_PER_MS, Timer};
 use crate::actor::{Actor, MessageOf};
 use crate::asker::{self, TRAILER_BYTES};
 use crate::event;
 use crate::hlc::Hlc;
 use crate::id::{ActorId, Form, TypeId};
-use crate::message::{HEADER_BYTES, Header, Kind, Reason};
+use crate::message::{HEADER_BYTES, Header, Kind, PLAIN_BYTES_MAX, Reason};
 use crate::queue::{Queue, Streak};
 
 /// An outgoing message.
@@ -42,7 +42,7 @@ impl Outbox {
         to: ActorId,
         bytes: usize,
     ) -> Option<*mut u8> {
-        if bytes > self.payload_bytes_max || self.traced.is_some() {
+        if bytes > self.plain_bytes_max || self.traced.is_some() {
             return None;
         }
         let (of, to, stamp) = (to.type_id, self.with_mark(to), self.next_stamp());
@@ -61,12 +61,48 @@ impl Outbox {
     /// Begins a reply like [`Outbox::reserve_tell`]. Returns `None` if it needs [`Outbox::reply_encoded`].
     #[inline(always)]
     pub(crate) fn reserve_reply(&mut self, asked: &Header, bytes: usize) -> Option<*mut u8> {
-        if !self.replies_directly() || bytes > self.payload_bytes_max {
+        if !self.replies_directly() || bytes > self.plain_bytes_max {
             return None;
         }
         self.done = self.done | RunFlags::REPLIED;
         let stamp = self.next_stamp();
         Some(payload_of(put_header(&mut self.replies, Kind::Reply, asked.from(), asked.to(), bytes, stamp)))
+    }
+
+    /// Emits an event. `key` is the stored text of the emitter's key.
+    #[inline(always)]
+    pub(crate) fn emit_encoded(&mut self, from: ActorId, value: &[u8], key: &[u8], form: Form) {
+        let value = self.packed_reply(from.type_id, value);
+        self.reserve_event(from, value.len(), key, form).copy_from_slice(&value);
+    }
+
+    /// Returns a reply of the type `of` in the form in which it is sent.
+    #[inline(always)]
+    pub(super) fn packed_reply<'a>(&mut self, of: TypeId, reply: &'a [u8]) -> Cow<'a, [u8]> {
+        if reply.len() <= PLAIN_BYTES_MAX {
+            return reply.into();
+        }
+        let reply = self.registry.get(of).map_or(reply.into(), |of| of.replies.pack(reply));
+        self.charge(reply.len());
+        reply
+    }
+
+    /// Returns a message in the form in which it is sent.
+    #[inline(always)]
+    fn packed<'a>(&mut self, mut message: Encoded<'a>) -> Encoded<'a> {
+        if message.payload.len() > PLAIN_BYTES_MAX {
+            if let Some(Cow::Owned(packed)) = self.registry.get(message.of).map(|of| of.messages.pack(&message.payload))
+            {
+                message.payload = packed.into();
+            }
+            self.charge(message.payload.len());
+        }
+        message
+    }
+
+    /// Counts a packed payload against the running handler's [limit](Outbox::has_room).
+    fn charge(&mut self, bytes: usize) {
+        self.hlc.0 += bytes as u64 * self.outputs_max / OUTPUT_BYTES_MAX as u64;
     }
 
     /// Begins an event, and returns the zeroed room for its value. `key` is the stored text of the emitter's key.
@@ -90,7 +126,7 @@ impl Outbox {
         value
     }
 
-    /// Handles a reply that is unasked, too large, or for a forwarded ask.
+    /// Handles a reply that is unasked, large, or for a forwarded ask.
     #[inline(never)]
     pub(crate) fn reply_encoded(&mut self, asked: &Header, reply: &[u8]) {
         if !self.awaits_reply() {
@@ -101,12 +137,16 @@ impl Outbox {
         if self.done.any(RunFlags::HANDED_ON) {
             return self.answer(asked.to(), self.asker, (Kind::Reply, None), reply);
         }
-        debug_assert!(reply.len() > self.payload_bytes_max, "any other reply takes the fast path");
-        let error = Header::new(Kind::Error, asked.from(), asked.to(), 0, self.next_stamp());
-        self.replies.push(&error.with_reason(Reason::TooLarge), &[]);
+        let reply = self.packed_reply(asked.to().type_id, reply);
+        let header = Header::new(Kind::Reply, asked.from(), asked.to(), 0, self.next_stamp());
+        if reply.len() > self.payload_bytes_max {
+            return self.replies.push(&header.with_kind(Kind::Error).with_reason(Reason::TooLarge), &[]);
+        }
+        self.replies.push(&header.with_len(reply.len()), &reply);
     }
 
     pub(crate) fn send_encoded(&mut self, from: ActorId, to: ActorId, message: Encoded<'_>) {
+        let message = self.packed(message);
         let Some(header) = self.address(from, to, &message) else { return };
         let header = self.traced_now(header);
         self.queue_for(to.key).push(&header, &message.payload);
@@ -114,6 +154,7 @@ impl Outbox {
 
     #[inline(never)]
     pub(crate) fn send_after(&mut self, delay_us: u64, from: ActorId, to: ActorId, message: Encoded<'_>) {
+        let message = self.packed(message);
         let Some(mut header) = self.address(from, to, &message) else { return };
         if let Some(hops) = self.traced.filter(|_| self.led_to.len() < TRACED_PER_MS as usize) {
             let later = delay_us > 0;
@@ -134,6 +175,7 @@ impl Outbox {
         if !asker::is_waiting(asker) {
             return self.send_encoded(asked.to(), to, message);
         }
+        let message = self.packed(message);
         let refused = match () {
             () if to.type_id != message.of => Some(Reason::WrongType),
             () if message.payload.len() + TRAILER_BYTES > self.payload_bytes_max => Some(Reason::TooLarge),

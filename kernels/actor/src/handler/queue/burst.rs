@@ -210,7 +210,7 @@ mod tests {
     use crate::queue::CHUNK_BYTES;
 
     /// The length of a message, by its receiver's type from 1.
-    const LENGTHS: [usize; 6] = [0, 4, 8, 13, 60, 3036];
+    const LENGTHS: [usize; 8] = [0, 4, 8, 13, 60, 3_036, 4_057, 70_001];
 
     /// A queue, and a simple model of its contents.
     #[derive(Default)]

@@ -4,12 +4,15 @@
 //! is reused at once, so that a short queue stays in the first-level cache. Because nothing moves, a handler reads its message in
 //! place while it pushes new ones behind it.
 //!
+//! A *long* message exceeds a chunk, and gets an allocation of its own in place of one.
+//!
 //! A worker uses it for its run queue and for its spill lists, where messages without a credit wait in order.
 //!
 //! Many messages that one run of a handler sends in a row share a header: see `queue/burst.rs`. A reader gets whole messages.
 
 mod burst;
 
+use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::collections::VecDeque;
 use std::ptr::NonNull;
 
@@ -18,8 +21,8 @@ use crate::message::{HEADER_BYTES, Header, copy_payload};
 use burst::Followers;
 pub(crate) use burst::Streak;
 
-/// A chunk holds the largest message, and two chunks fit the first-level cache.
-const CHUNK_BYTES: usize = 4 * 1024;
+/// A chunk holds the largest plain message, and two chunks fit the first-level cache.
+pub const CHUNK_BYTES: usize = 4 * 1024;
 /// How much of the next chunk is prefetched. After that, the processor detects the pattern.
 const PREFETCHED_BYTES: usize = 256;
 /// The most empty chunks that are kept for reuse: 64 MiB. The rest go back to the allocator. Getting a page from the system costs
@@ -29,16 +32,51 @@ const SPARE_CHUNKS_MAX: usize = 16_384;
 /// How many messages [`Queue::far_ahead`] looks ahead: enough to cover the latency of memory.
 pub const PLACES_AHEAD: usize = 8;
 
-#[repr(C, align(64))]
+#[derive(Clone, Copy)]
 struct Chunk {
-    bytes: [std::mem::MaybeUninit<u8>; CHUNK_BYTES],
+    start: NonNull<u8>,
+    bytes: usize,
+}
+
+impl Chunk {
+    fn layout(bytes: usize) -> Layout {
+        Layout::from_size_align(bytes, 64).expect("a message has at most 1 MiB")
+    }
+
+    /// The chunk is zeroed, so that `far_ahead` never reads uninitialised memory.
+    fn new(bytes: usize) -> Chunk {
+        let layout = Chunk::layout(bytes);
+        // SAFETY: the layout is not empty.
+        Chunk {
+            start: NonNull::new(unsafe { alloc_zeroed(layout) }).unwrap_or_else(|| handle_alloc_error(layout)),
+            bytes,
+        }
+    }
+
+    fn as_ptr(self) -> *mut u8 {
+        self.start.as_ptr()
+    }
+
+    fn free(self) {
+        // SAFETY: each chunk is freed once, by the queue that owns it.
+        unsafe { dealloc(self.as_ptr(), Chunk::layout(self.bytes)) };
+    }
+}
+
+/// Returns the size of a message with this payload if it is long, and otherwise zero.
+#[inline(always)]
+pub const fn long_bytes(payload_bytes: usize) -> usize {
+    let bytes = HEADER_BYTES + payload_bytes.next_multiple_of(8);
+    if bytes > CHUNK_BYTES { bytes } else { 0 }
 }
 
 /// A queue of messages with stable addresses.
 pub struct Queue {
     /// Every chunk but the last is read up to its recorded end; the last, up to `write`.
-    chunks: VecDeque<(NonNull<Chunk>, usize)>,
-    spare: Vec<NonNull<Chunk>>,
+    chunks: VecDeque<(Chunk, usize)>,
+    spare: Vec<Chunk>,
+    /// The size of the chunks of long messages.
+    long_bytes: usize,
     /// The next message to read, in the first chunk, and the end of that chunk's messages. If there is only one chunk, the end
     /// may be any place that `read` does not reach before the queue is empty. Null when there is no chunk yet.
     read: *mut u8,
@@ -93,6 +131,7 @@ impl Default for Queue {
         Queue {
             chunks: VecDeque::new(),
             spare: Vec::new(),
+            long_bytes: 0,
             read: std::ptr::null_mut(),
             read_end: std::ptr::null_mut(),
             write: std::ptr::null_mut(),
@@ -113,6 +152,12 @@ impl Queue {
     #[inline(always)]
     pub fn is_empty(&self) -> bool {
         self.read == self.write
+    }
+
+    /// Returns the size of the long messages in the queue. It may include one that has just left.
+    #[inline(always)]
+    pub fn long_bytes(&self) -> usize {
+        if self.is_empty() { 0 } else { self.long_bytes }
     }
 
     /// Returns how many messages were ever pushed, minus those truncated.
@@ -151,27 +196,27 @@ impl Queue {
             return at;
         }
         self.grow(HEADER_BYTES + ((payload_bytes + 7) & !7));
-        self.reserve_here(payload_bytes).expect("a chunk has room for the largest message")
+        self.reserve_here(payload_bytes).expect("the new chunk has room")
     }
 
     #[cold]
     fn grow(&mut self, bytes: usize) {
-        assert!(bytes <= CHUNK_BYTES, "a message is never larger than the largest slot");
         if let Some((chunk, end)) = self.chunks.back_mut() {
             *end = self.write as usize - chunk.as_ptr() as usize;
             if self.chunks.len() == 1 {
                 self.read_end = self.write;
             }
         }
-        let chunk = self.spare.pop().unwrap_or_else(|| {
-            // Zeroed, so that `far_ahead` never reads uninitialised memory.
-            // SAFETY: any bytes are a chunk.
-            NonNull::from(Box::leak(unsafe { Box::<Chunk>::new_zeroed().assume_init() }))
-        });
-        self.chunks.push_back((chunk, CHUNK_BYTES));
-        self.write = chunk.as_ptr().cast();
+        let chunk = if bytes > CHUNK_BYTES {
+            self.long_bytes += bytes;
+            Chunk::new(bytes)
+        } else {
+            self.spare.pop().unwrap_or_else(|| Chunk::new(CHUNK_BYTES))
+        };
+        self.chunks.push_back((chunk, chunk.bytes));
+        self.write = chunk.as_ptr();
         // SAFETY: one past the end of the chunk.
-        self.write_end = unsafe { self.write.add(CHUNK_BYTES) };
+        self.write_end = unsafe { self.write.add(chunk.bytes) };
         if self.chunks.len() == 1 {
             (self.read, self.read_end) = (self.write, self.write_end);
         }
@@ -180,7 +225,7 @@ impl Queue {
     /// Copies a message in, without the lap that it may have from a ring.
     #[inline]
     pub fn push(&mut self, header: &Header, payload: &[u8]) {
-        debug_assert_eq!(header.len as usize, payload.len());
+        debug_assert_eq!(header.len(), payload.len());
         let at = self.reserve(payload.len());
         // SAFETY: `reserve` gave room for the header and the padded payload.
         unsafe {
@@ -216,7 +261,7 @@ impl Queue {
         if let Some((after, _)) = self.chunks.get(1) {
             (0..PREFETCHED_BYTES).step_by(64).for_each(|at| prefetch(after.as_ptr().cast::<i8>().wrapping_add(at)));
         }
-        self.read = chunk.as_ptr().cast();
+        self.read = chunk.as_ptr();
         // SAFETY: `end` is at most the chunk's length.
         self.read_end = unsafe { self.read.add(end) };
     }
@@ -255,7 +300,8 @@ impl Queue {
         }
     }
 
-    /// Restarts an empty queue at the head of its last chunk, where the cache is warm.
+    /// Restarts an empty queue at the head of its last chunk, where the cache is warm. Of a long message's chunk, only the end is
+    /// used again.
     #[inline(always)]
     fn rewind(&mut self) {
         debug_assert_eq!(self.chunks.len(), 1, "a later chunk is made for a message, and goes with its last");
@@ -265,11 +311,22 @@ impl Queue {
         self.read_end = self.write_end;
     }
 
-    fn recycle(&mut self, chunk: NonNull<Chunk>) {
-        if self.spare.len() < SPARE_CHUNKS_MAX {
+    fn recycle(&mut self, chunk: Chunk) {
+        if chunk.bytes > CHUNK_BYTES {
+            self.long_bytes -= chunk.bytes;
+            chunk.free();
+        } else if self.spare.len() < SPARE_CHUNKS_MAX {
             self.spare.push(chunk);
         } else {
-            free(chunk);
+            chunk.free();
+        }
+    }
+
+    /// Frees the last chunk of an empty queue, if it was a long message's.
+    #[inline]
+    pub fn shrink(&mut self) {
+        if self.long_bytes > 0 && self.is_empty() {
+            self.truncate(Mark { chunks: 0, write: std::ptr::null_mut(), pushed: self.pushed });
         }
     }
 
@@ -288,9 +345,9 @@ impl Queue {
         self.pushed = mark.pushed;
         self.write = mark.write;
         if let Some((chunk, end)) = self.chunks.back_mut() {
-            *end = CHUNK_BYTES;
+            *end = chunk.bytes;
             // SAFETY: one past the end of the chunk that `write` points into.
-            self.write_end = unsafe { chunk.as_ptr().cast::<u8>().add(CHUNK_BYTES) };
+            self.write_end = unsafe { chunk.as_ptr().add(chunk.bytes) };
             if self.chunks.len() == 1 {
                 self.read_end = self.write_end;
             }
@@ -309,6 +366,7 @@ impl Queue {
                 return;
             }
             self.pop(front);
+            self.shrink();
         }
     }
 
@@ -317,7 +375,7 @@ impl Queue {
         let (mut at, mut left) = (self.read, self.len());
         for (number, (chunk, end)) in self.chunks.iter().enumerate() {
             if number > 0 {
-                at = chunk.as_ptr().cast();
+                at = chunk.as_ptr();
             }
             let end = chunk.as_ptr() as usize + end;
             while left > 0 && (at as usize) < end {
@@ -340,7 +398,7 @@ pub unsafe fn parts<'a>(at: NonNull<Header>) -> (&'a Header, &'a [u8]) {
     // SAFETY: guaranteed by the caller.
     unsafe {
         let header = at.as_ref();
-        let payload = std::slice::from_raw_parts(at.as_ptr().add(1).cast::<u8>(), header.len as usize);
+        let payload = std::slice::from_raw_parts(at.as_ptr().add(1).cast::<u8>(), header.len());
         (header, payload)
     }
 }
@@ -366,15 +424,10 @@ fn without_lap(header: &Header) -> Header {
     header
 }
 
-fn free(chunk: NonNull<Chunk>) {
-    // SAFETY: chunks come from `Box::leak` and each is freed once, by the queue that owns it.
-    drop(unsafe { Box::from_raw(chunk.as_ptr()) });
-}
-
 impl Drop for Queue {
     fn drop(&mut self) {
-        self.chunks.drain(..).for_each(|(chunk, _)| free(chunk));
-        self.spare.drain(..).for_each(free);
+        self.chunks.drain(..).for_each(|(chunk, _)| chunk.free());
+        self.spare.drain(..).for_each(Chunk::free);
     }
 }
 

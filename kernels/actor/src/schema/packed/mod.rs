@@ -1,4 +1,5 @@
-//! The packed form of a state, which leaves out the capacity that its texts and collections do not use.
+//! The packed form of a state, which leaves out the capacity that its texts and collections do not use. Messages and replies
+//! have a similar one: see [`payload`].
 //!
 //! A packed state is the text of its key, if that is stored, and then its fields in order. There is no padding, and nothing depends
 //! on a capacity. A *count* is an unsigned LEB128 number.
@@ -16,6 +17,7 @@
 //!
 //! Unpacking restores the exact bytes of any state that a handler can make, because random numbers depend on the bytes of messages.
 
+pub mod payload;
 mod plan;
 mod read;
 mod write;
@@ -26,7 +28,7 @@ use super::Type;
 use plan::Step;
 
 /// Smaller states are not worth the time that packing takes.
-pub(crate) const PLAIN_BYTES_MAX: usize = 512;
+pub(crate) const PLAIN_STATE_BYTES_MAX: usize = 512;
 
 /// A state as a record stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -46,9 +48,9 @@ impl<'a> Stored<'a> {
     }
 }
 
-/// The bytes are not a state of the layout.
+/// The bytes are not a value of the layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the stored state is not a valid value of its type")]
+#[error("the bytes are not a valid value of their type")]
 pub struct Invalid;
 
 /// Packs and unpacks the states of one layout.
@@ -64,7 +66,7 @@ impl Packing {
     /// Compiles the layout of a state.
     pub fn of(state: &Type) -> Packing {
         let mut packing = Packing { steps: plan::of_state(state), plain_bytes: state.size(), initial: None };
-        if state.size() > PLAIN_BYTES_MAX && 2 * plan::empty_bytes(&packing.steps) < state.size() {
+        if state.size() > PLAIN_STATE_BYTES_MAX && 2 * plan::empty_bytes(&packing.steps) < state.size() {
             let mut initial = Vec::new();
             packing.pack(&state.initial(), &mut initial);
             packing.initial = Some(initial.into());

@@ -60,6 +60,12 @@ pub fn of_state(state: &Type) -> Vec<Step> {
     steps
 }
 
+pub fn of_fields(fields: &[Field]) -> Vec<Step> {
+    let mut steps = Vec::new();
+    add_fields(fields, 0, &mut steps);
+    steps
+}
+
 /// Returns the packed size of the value that zero bytes encode.
 pub fn empty_bytes(steps: &[Step]) -> usize {
     let of = |step: &Step| match step {

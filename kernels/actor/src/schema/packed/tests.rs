@@ -173,3 +173,45 @@ fn only_large_states_that_can_shrink_are_stored_packed() {
     assert!(is_used::<Text<513>>() && is_used::<(Ring<u64, 100>, [u64; 50])>() && is_used::<Option<[u8; 600]>>());
     assert!(!is_used::<Text<512>>() && !is_used::<[u64; 1000]>() && !is_used::<(Text<100>, [f32; 200])>());
 }
+
+/// Returns a message with a key of five bytes, whose second variant has the value.
+fn message_with<T: Plain>() -> Type {
+    let (unit, message) = (<()>::describe(), Option::<T>::describe());
+    let state = Type::structure("State", 0, 1, &[]);
+    let schema = Schema { name: "a".into(), about: String::new(), threads_per_actor: 1, state, message, reply: unit };
+    schema.with_key(KeyType::Text(5)).message
+}
+
+/// Stored data has these bytes.
+#[test]
+fn a_packed_message_has_the_documented_format_and_keeps_its_trailer() {
+    let ty = message_with::<Text<4_000>>();
+    let plain = [&Text::<4_000>::new("hi").ok().to_bytes()[..], b"ada\0\0\0\0\0", b"trailer"].concat();
+    let packed = payload::pack(&ty, &plain);
+    assert_eq!(packed[..], *b"\x14\0\0\xfe\x01\0\0\0ada\0\0\0\0\0\x02hi\0trailer");
+    assert_eq!((payload::tag(&packed), payload::tag(&plain)), (Some(1), Some(1)));
+    for form in [&packed[..], &plain] {
+        assert_eq!(payload::trailer(form, ty.size()), Some(&b"trailer"[..]));
+        assert_eq!(payload::unpack(&ty, form).unwrap(), plain);
+        assert_eq!(payload::pack(&ty, form), packed);
+    }
+    let small = message_with::<Text<3_000>>();
+    assert!(!payload::Codec::of(&small).is_used() && payload::unpack(&small, &packed).is_err());
+}
+
+#[test]
+fn a_message_unpacks_to_its_exact_bytes_and_never_grows() {
+    let ty = message_with::<(Everything, [Everything; 2])>();
+    let codec = payload::Codec::of(&ty);
+    for seed in 0..300 {
+        let mut plain = vec![0; ty.size()];
+        fill(&ty, &mut ChaCha8Rng::seed_from_u64(seed), &mut plain);
+        let packed = codec.pack(&plain);
+        assert!(payload::is_packed(&packed) && packed.len() < plain.len());
+        assert_eq!(codec.unpack(&packed).unwrap(), plain, "seed {seed}");
+    }
+    // Counts would make this one larger than its layout.
+    let ty = message_with::<[Text<1>; 4_000]>();
+    let full = [&[1, 0, 0, 0][..], &[b'x'; 4_008]].concat();
+    assert_eq!(payload::pack(&ty, &full), full);
+}

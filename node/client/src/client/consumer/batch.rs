@@ -11,6 +11,7 @@ use ringhold_actor::actor::Actor;
 use ringhold_actor::carry::carry_either_way;
 use ringhold_actor::id::{FullKey, KeyType};
 use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::packed::payload;
 use ringhold_actor::schema::{Schema, Type};
 use ringhold_actor::time::Timestamp;
 use ringhold_wire::network::BoxFuture;
@@ -169,17 +170,18 @@ impl<'a, A> Event<'a, A> {
     }
 
     /// Returns the `Reply` of the version that has emitted the event, and the event's bytes in that layout.
-    pub fn as_emitted(&self) -> (&'a Type, &'a [u8]) {
-        (self.reply.unwrap_or(&self.batch.schema.reply), self.packed.value)
+    pub fn as_emitted(&self) -> (&'a Type, Cow<'a, [u8]>) {
+        let reply = self.reply.unwrap_or(&self.batch.schema.reply);
+        (reply, payload::unpack(reply, self.packed.value).unwrap_or_default())
     }
 
     /// Returns the event's bytes in this program's `Reply`, or `None` if [`Event::value`] would fail.
     pub fn converted(&self) -> Option<Cow<'a, [u8]>> {
         let (emitted, bytes) = self.as_emitted();
         match self.reply {
-            _ if !emitted.accepts(bytes) => None,
-            None => Some(bytes.into()),
-            Some(_) => carry_either_way(emitted, &self.batch.schema.reply, bytes).map(Cow::Owned),
+            _ if !emitted.accepts(&bytes) => None,
+            None => Some(bytes),
+            Some(_) => carry_either_way(emitted, &self.batch.schema.reply, &bytes).map(Cow::Owned),
         }
     }
 }
@@ -193,7 +195,7 @@ impl<A: Actor> Event<'_, A> {
     /// a field that has no default.
     pub fn value(&self) -> Result<A::Reply, Error> {
         let value = match self.reply {
-            None => A::Reply::from_bytes(self.packed.value),
+            None => crate::client::encoding::decode::<A>(self.packed.value),
             Some(_) => self.converted().and_then(|bytes| A::Reply::from_bytes(&bytes)),
         };
         value.ok_or_else(|| {

@@ -14,7 +14,7 @@ pub fn event_json(event: &Event<'_, Untyped>, names: &TypeNames) -> Value {
         "id": event.id().to_string(),
         "key": event.key().to_json(names),
         "time": Kind::Timestamp.format(event.time().as_micros()),
-        "value": json::from_bytes(reply, bytes, names),
+        "value": json::from_bytes(reply, &bytes, names),
     })
 }
 

@@ -1,6 +1,7 @@
 //! Selecting and decoding dead letters.
 
 use ringhold_actor::id::{ActorId, FullKey, TypeId};
+use ringhold_actor::schema::packed::payload::unpack;
 use ringhold_actor::{json, suggest};
 use ringhold_wire::labelled;
 use ringhold_wire::tls::DEFAULT_TENANT;
@@ -67,14 +68,15 @@ impl DecodedLetter {
             None => (types.iter().find(|of| of.type_id == letter.to_type).map(|of| &of.schema), &letter.payload[..]),
         };
         let schema = schema.filter(|_| letter.reason != Reason::WrongType as u8);
-        let message = schema.and_then(|schema| json::from_bytes(&schema.message, payload, &names));
+        let plain = schema.and_then(|schema| unpack(&schema.message, payload).ok()).unwrap_or_default();
+        let message = schema.and_then(|schema| json::from_bytes(&schema.message, &plain, &names));
         let version = if label.is_some() { " of another version" } else { "" };
         // A message carries only its receiver's key.
         let (receiver, sender) = (letter.to(), letter.from());
         let bare = |id: ActorId| names.key_type(id.type_id).without_text(id.key);
-        let to = schema.filter(|schema| payload.len() >= schema.message.size());
+        let to = schema.filter(|schema| plain.len() >= schema.message.size());
         let to = to
-            .map_or_else(|| bare(receiver), |schema| schema.key_in_message(receiver.key, payload))
+            .map_or_else(|| bare(receiver), |schema| schema.key_in_message(receiver.key, &plain))
             .with_form(letter.to_form);
         let from = if sender == receiver { to.clone() } else { bare(sender) };
         let text = |id: ActorId, key: &FullKey| {

@@ -9,6 +9,7 @@ mod supervisor;
 
 use ringhold_actor::id::{FullKey, Key};
 use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::schema::packed::payload::{packed, unpack};
 use ringhold_actor::schema::{Field, Schema, Type};
 use ringhold_actor::suggest;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
@@ -83,7 +84,12 @@ pub fn encode(of: &ActorType, key: &FullKey, message: &Value, names: &TypeNames)
         details: json!({"path": error.path, "expected": error.expected, "found": error.found, "hint": error.hint}),
     })?;
     key.write(&of.schema.message, &mut payload);
-    Ok(payload)
+    Ok(packed(&of.schema.message, payload))
+}
+
+/// Decodes a reply.
+pub fn decode(of: &Schema, reply: &[u8], names: &TypeNames) -> Option<Value> {
+    json::from_bytes(&of.reply, &unpack(&of.reply, reply).ok()?, names)
 }
 
 /// Returns the key with which a message to every actor of a type is [encoded](encode).

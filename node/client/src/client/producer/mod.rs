@@ -19,7 +19,7 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use super::batch::Offsets;
-use super::{BatchError, Client, Code, Error, Messages, full_key, invalid, link, write_message};
+use super::{BatchError, Client, Code, Error, Messages, encode, full_key, invalid, link};
 use instance::Instance;
 
 /// The pause between saves of the position.
@@ -167,8 +167,8 @@ impl Producer {
     /// Like [`Producer::tell`], with the source's own offset. Offsets must increase, and may have gaps. A message before the position at
     /// which the producer was opened is skipped.
     pub async fn tell_at<M: MessageOf>(&mut self, offset: u64, key: impl AsKey, message: M) -> Result<(), Error> {
-        let (key, mut payload) = (full_key::<M, _>(key)?, vec![0; M::PAYLOAD_BYTES]);
-        write_message(&key, &message, &mut payload);
+        let key = full_key::<M, _>(key)?;
+        let payload = encode(Some(&key), &message);
         self.tell_raw(offset, self.client().typed::<M>(&key)?, &payload).await
     }
 

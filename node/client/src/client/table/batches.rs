@@ -1,11 +1,12 @@
 //! Reads a table: several devices at a time as their pages come, or all of them merged in order.
 
 use std::collections::BinaryHeap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ringhold_actor::actor::Actor;
 use ringhold_actor::id::FullKey;
-use ringhold_table::{Order, Rows, Selection};
+use ringhold_table::{Order, Received, Rows, Selection};
 use ringhold_wire::wire::table::{Page, Part, Read};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -22,6 +23,8 @@ pub struct Batches {
     snapshot: Snapshot,
     selection: Arc<Selection>,
     queue: mpsc::Receiver<Result<Item, TableError>>,
+    /// The rest of the last page.
+    received: Received,
     /// How many more rows may be returned.
     left: u64,
     matched: Option<u64>,
@@ -83,16 +86,25 @@ impl<A> Table<A> {
         let order = self.order.as_deref().map(|order| Order::parse(order, &self.schema.state)).transpose()?;
         let snapshot = self.from.parts().1.id;
         let readers = self.readers(&Read::Rows { snapshot, order: self.order.clone(), limit: self.limit });
-        let ((to, queue), row_bytes, mut reading) = (mpsc::channel(2), selection.row_bytes(), JoinSet::new());
+        let ((to, queue), merged, mut reading) = (mpsc::channel(2), selection.clone(), JoinSet::new());
         reading.spawn(async move {
             let read = match order {
-                Some(order) => merge(readers, order.key_bytes(), row_bytes, &to).await,
+                Some(order) => merge(readers, order.key_bytes(), &merged, &to).await,
                 None => each(readers, |reader| pass_on(reader, to.clone())).await.map(drop),
             };
             let _ = to.send(read.map(|()| Item::End)).await;
         });
         let (snapshot, left) = (self.from.clone(), self.limit);
-        Ok(Batches { snapshot, selection, queue, left, matched: None, failed: None, _reading: reading })
+        Ok(Batches {
+            snapshot,
+            selection,
+            queue,
+            received: Received::default(),
+            left,
+            matched: None,
+            failed: None,
+            _reading: reading,
+        })
     }
 
     fn readers(&self, read: &Read) -> Vec<DeviceReader> {
@@ -135,35 +147,25 @@ impl Batches {
     pub async fn next(&mut self) -> Result<Option<Rows>, TableError> {
         while self.failed.is_none() {
             let client = self.snapshot.parts().0;
-            let mut bytes = match self.queue.recv().await {
-                Some(Ok(Item::Rows(bytes))) if self.left > 0 => bytes,
-                Some(Ok(Item::Matched(matched))) => {
-                    self.matched = Some(matched);
-                    continue;
+            if !self.received.is_empty() && self.left > 0 {
+                let rows = client.take_rows(&mut self.received, &self.selection, self.left);
+                let rows = rows.inspect_err(|error| self.failed = Some(error.clone()))?;
+                self.left -= rows.len() as u64;
+                if self.left == 0 {
+                    self.queue.close();
                 }
-                Some(Err(error)) if self.left > 0 => {
-                    self.failed = Some(error);
-                    break;
-                }
-                None if self.left > 0 => {
-                    self.failed = Some(crate::client::Error::Closed.into());
-                    break;
-                }
+                return Ok(Some(rows));
+            }
+            match self.queue.recv().await {
+                Some(Ok(Item::Rows(bytes))) if self.left > 0 => self.received = Received::new(bytes),
+                Some(Ok(Item::Matched(matched))) => self.matched = Some(matched),
+                Some(Err(error)) if self.left > 0 => self.failed = Some(error),
+                None if self.left > 0 => self.failed = Some(crate::client::Error::Closed.into()),
                 _ => {
                     self.left = 0;
                     self.queue.close();
                     return Ok(None);
                 }
-            };
-            let rows = self.left.min(bytes.len().div_ceil(self.selection.row_bytes()) as u64);
-            bytes.truncate(rows as usize * self.selection.row_bytes());
-            self.left -= rows;
-            if self.left == 0 {
-                self.queue.close();
-            }
-            match client.rows_of(&self.selection, bytes) {
-                Ok(rows) => return Ok(Some(rows)),
-                Err(error) => self.failed = Some(error),
             }
         }
         self.failed.clone().map_or(Ok(None), Err)
@@ -239,16 +241,29 @@ async fn pass_on(mut reader: DeviceReader, to: Queue) -> Result<(), TableError> 
 /// The sorted entries of a device, each a sort key and a row. It is the greater the smaller its next entry is.
 struct Sorted {
     reader: DeviceReader,
-    entry_bytes: usize,
+    key_bytes: usize,
+    selection: Arc<Selection>,
     page: Vec<u8>,
-    at: usize,
+    /// The place of the next entry in the page.
+    entry: Range<usize>,
     matched: u64,
 }
 
 impl Sorted {
     /// Returns the next entry, which is empty if the page is used up.
     fn entry(&self) -> &[u8] {
-        self.page.get(self.at..self.at + self.entry_bytes).unwrap_or_default()
+        &self.page[self.entry.clone()]
+    }
+
+    /// Moves to the following entry of the page.
+    fn advance(&mut self) -> Result<(), TableError> {
+        let rest = &self.page[self.entry.end..];
+        let row_bytes = rest.get(self.key_bytes..).and_then(|row| self.selection.sent_bytes(row));
+        if row_bytes.is_none() && !rest.is_empty() {
+            return Err(self.reader.client.broken("rows of the table"));
+        }
+        self.entry = self.entry.end..self.entry.end + row_bytes.map_or(0, |bytes| self.key_bytes + bytes);
+        Ok(())
     }
 
     /// Reads pages until there is a next entry, or no further page.
@@ -256,10 +271,8 @@ impl Sorted {
         while self.entry().is_empty()
             && let Some(page) = self.reader.page().await?
         {
-            (self.matched, self.page, self.at) = (page.matched, rows_in(page).unwrap_or_default(), 0);
-            if !self.page.len().is_multiple_of(self.entry_bytes) {
-                return Err(self.reader.client.broken("rows of the table"));
-            }
+            (self.matched, self.page, self.entry) = (page.matched, rows_in(page).unwrap_or_default(), 0..0);
+            self.advance()?;
         }
         Ok(())
     }
@@ -286,12 +299,17 @@ impl PartialEq for Sorted {
 impl Eq for Sorted {}
 
 /// Merges the sorted rows of all devices.
-async fn merge(readers: Vec<DeviceReader>, key_bytes: usize, row_bytes: usize, to: &Queue) -> Result<(), TableError> {
+async fn merge(
+    readers: Vec<DeviceReader>,
+    key_bytes: usize,
+    selection: &Arc<Selection>,
+    to: &Queue,
+) -> Result<(), TableError> {
     let send = async |item| to.send(Ok(item)).await.map_err(|_| crate::client::Error::Closed);
-    let begin = |reader| async move {
-        let mut sorted =
-            Box::new(Sorted { reader, entry_bytes: key_bytes + row_bytes, page: Vec::new(), at: 0, matched: 0 });
-        sorted.fill().await.map(|()| sorted)
+    let begin = |reader| {
+        let selection = selection.clone();
+        let mut sorted = Box::new(Sorted { reader, key_bytes, selection, page: Vec::new(), entry: 0..0, matched: 0 });
+        async move { sorted.fill().await.map(|()| sorted) }
     };
     let devices = each(readers, begin).await?;
     send(Item::Matched(devices.iter().map(|device| device.matched).sum())).await?;
@@ -299,7 +317,7 @@ async fn merge(readers: Vec<DeviceReader>, key_bytes: usize, row_bytes: usize, t
     let mut rows = Vec::new();
     while let Some(mut first) = devices.pop() {
         rows.extend_from_slice(&first.entry()[key_bytes..]);
-        first.at += first.entry_bytes;
+        first.advance()?;
         if rows.len() >= MERGED_BYTES || first.entry().is_empty() {
             send(Item::Rows(std::mem::take(&mut rows))).await?;
             first.fill().await?;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use ringhold_actor::actor::Actor;
 use ringhold_actor::id::{FullKey, Key, SHARDS, fnv1a, shard_of};
 use ringhold_actor::schema::Schema;
-use ringhold_table::{Rows, Selection};
+use ringhold_table::{Received, Rows, Selection};
 use ringhold_wire::numbers::{DeviceNumber, ranges};
 use ringhold_wire::wire::table::{self, Device, Part, Position, Read, Request, Response, Run};
 use tokio::sync::mpsc;
@@ -418,7 +418,14 @@ impl Follower {
             let mut names = Vec::new();
             for part in page.parts.into_iter().filter(|_| !from_now) {
                 let change = match part {
-                    Part::Rows(bytes) => Change::Rows(self.client.rows_of(&self.selection, bytes)?),
+                    Part::Rows(bytes) => {
+                        let mut received = Received::new(bytes);
+                        while !received.is_empty() {
+                            let rows = self.client.take_rows(&mut received, &self.selection, u64::MAX)?;
+                            self.send(Change::Rows(rows), None).await?;
+                        }
+                        continue;
+                    }
                     Part::Deleted(keys) => Change::Deleted(keys.into_iter().map(Key).collect()),
                     Part::Unmatched(keys) => Change::Unmatched(keys.into_iter().map(Key).collect()),
                     Part::Names(of_next) => {

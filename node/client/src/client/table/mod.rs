@@ -16,7 +16,7 @@ use ringhold_actor::actor::Actor;
 use ringhold_actor::id::{Form, Key};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::Schema;
-use ringhold_table::{Filter, Rows, Selection, state_hash};
+use ringhold_table::{Filter, Received, Rows, Selection, state_hash};
 use ringhold_wire::wire::table::{self, Device, Page, Read};
 use ringhold_wire::wire::{self, Code};
 
@@ -195,8 +195,8 @@ impl Client {
         Error::Protocol { address: self.address(), detail: format!("its answer is not {expected}") }.into()
     }
 
-    fn rows_of(&self, selection: &Arc<Selection>, bytes: Vec<u8>) -> Result<Rows, TableError> {
-        Rows::new(selection.clone(), bytes).ok_or_else(|| self.broken("rows of the table"))
+    fn take_rows(&self, from: &mut Received, selection: &Arc<Selection>, most: u64) -> Result<Rows, TableError> {
+        from.take(selection, most).ok_or_else(|| self.broken("rows of the table"))
     }
 }
 

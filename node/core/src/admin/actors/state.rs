@@ -126,7 +126,7 @@ impl Actors {
         let link = dispatcher.link();
         // A shard that is moving has no ring pair. Its inspects wait until it has one.
         let ring_pair = link.ring_pair_of(id.key).unwrap_or(usize::MAX);
-        let piece_bytes = link.segment().shape().payload_bytes_max().saturating_sub(size_of::<Inspected>());
+        let piece_bytes = link.segment().shape().piece_bytes_max().saturating_sub(size_of::<Inspected>());
         Ok(Location { device: device.index, ring_pair, term: link.term(), is_committed, piece_bytes })
     }
 }

@@ -3,6 +3,7 @@
 use ringhold_actor::asker::TRAILER_BYTES;
 use ringhold_actor::message::Reason;
 use ringhold_actor::registry::{ActorType, Registry};
+use ringhold_actor::schema::packed::payload;
 use ringhold_storage::dead_letters::DeadLetter;
 use ringhold_wire::labelled::{self, label};
 use ringhold_wire::wire;
@@ -28,8 +29,8 @@ pub(super) fn message(letter: &DeadLetter, registry: &Registry) -> Result<Vec<u8
         None if letter.reason == Reason::UnknownType => {
             let formers = now.formers.iter().map(|former| (former.layout_hash, &former.schema.message));
             let writers = formers.chain([(now.layout_hash, &now.schema.message)]).filter(|(_, message)| {
-                let payload = without_asker(&letter.payload, message.size(), may_have_asker);
-                payload.len() == message.size() && message.accepts(payload)
+                let plain = payload::unpack(message, without_asker(&letter.payload, message.size(), may_have_asker));
+                plain.is_ok_and(|plain| plain.len() == message.size() && message.accepts(&plain))
             });
             let mut readings = writers.map(|(layout, _)| read_as(layout));
             readings.next().filter(|first| readings.all(|other| other == *first)).flatten()
@@ -66,11 +67,12 @@ fn convert(now: &ActorType, layout: u64, payload: &[u8], may_have_asker: bool) -
     let former = now.former(layout)?;
     let size = former.schema.message.size();
     let message = without_asker(payload, size, may_have_asker);
-    (message.len() == size).then(|| former.message(message).ok())?
+    (payload::trailer(message, size) == Some(&[])).then(|| former.message(message).ok())?
 }
 
 fn without_asker(payload: &[u8], size: usize, may_have_asker: bool) -> &[u8] {
-    if may_have_asker && payload.len() == size + TRAILER_BYTES { &payload[..size] } else { payload }
+    let has_asker = may_have_asker && payload::trailer(payload, size).is_some_and(|rest| rest.len() == TRAILER_BYTES);
+    if has_asker { &payload[..payload.len() - TRAILER_BYTES] } else { payload }
 }
 
 #[cfg(test)]

@@ -31,6 +31,8 @@ const COMMIT_WAIT_MAX: Duration = Duration::from_secs(1);
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many requests for dead letters may wait for the disk at a time.
 const READERS_MAX: usize = 4;
+/// The most bytes of messages in a listing, or in a request to another node.
+const PAGE_BYTES_MAX: usize = 8 << 20;
 /// How many letters are read at once, to be sent again or searched.
 const RETRIED_AT_ONCE: usize = 256;
 
@@ -72,10 +74,15 @@ impl Letters {
     pub(super) async fn list(&self, filter: LetterFilter, limit: u32) -> Result<DeadLetters, Failed> {
         self.until_committed().await;
         let Found { places, letters } = self.find(self.filter(filter)?, limit.min(wire::LETTERS_MAX) as usize).await?;
+        let mut bytes = 0;
+        let letters = letters.into_iter().map(|letter| self.to_wire(letter)).take_while(|letter| {
+            bytes += letter.payload.len();
+            bytes <= PAGE_BYTES_MAX
+        });
         Ok(DeadLetters {
             matching: places.len() as u64,
             newest: places.first().map(|(number, _)| *number),
-            letters: letters.into_iter().map(|letter| self.to_wire(letter)).collect(),
+            letters: letters.collect(),
         })
     }
 

@@ -13,7 +13,7 @@ use ringhold_wire::network::joined;
 use ringhold_wire::wire::{Code, Failed, LetterFilter, LettersDone, Request, Response};
 use tokio::time::{Instant, sleep};
 
-use super::{DISK_TIMEOUT, Letters, Place, RETRIED_AT_ONCE, layout};
+use super::{DISK_TIMEOUT, Letters, PAGE_BYTES_MAX, Place, RETRIED_AT_ONCE, layout};
 use crate::admin::peers::unexpected;
 use crate::device::Device;
 use crate::device::dispatcher::{Admitted, OWN_SESSION};
@@ -157,8 +157,11 @@ impl Letters {
                 progress.count(retried);
             }
             for (node, letters) in away {
-                for retried in self.send_away(node, letters, deadline).await? {
-                    progress.count(retried);
+                let largest = letters.iter().map(|(_, bytes)| bytes.len()).fold(1, usize::max);
+                for letters in letters.chunks(PAGE_BYTES_MAX / largest) {
+                    for retried in self.send_away(node, letters.to_vec(), deadline).await? {
+                        progress.count(retried);
+                    }
                 }
             }
             tokio::task::yield_now().await;

@@ -9,12 +9,15 @@ use std::collections::BTreeMap;
 
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{SHARDS, TypeId, shard_of};
+use ringhold_actor::message::BROADCAST_BYTES_MAX;
 use ringhold_actor::message::{Header, Kind, Reason, split_first};
 use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::packed::payload;
 use ringhold_cluster::failpoint;
 use ringhold_kernels::link::{Link, TypeFigures};
 use ringhold_kernels::ring_kernel::THREADS_MIN;
 use ringhold_wire::frame::{client_id, session_and_number, whole_number};
+use ringhold_wire::labelled::LABEL_BYTES;
 
 use super::{Admitted, Dispatcher, NewMessages, Sender};
 use crate::runtime::failpoint::Failpoint;
@@ -155,7 +158,7 @@ impl Dispatcher {
     ) -> Admitted {
         failpoint!(Failpoint::DropsResentBroadcasts => if sender.is_some_and(|sender| sender.again) { return Admitted::Taken });
         let Some(ring) = self.link.ring_pair_of(header.to().key) else { return self.refuse(Reason::NoDevice) };
-        if !self.link.holds(payload) {
+        if !self.link.holds(payload) || payload.len() > BROADCAST_BYTES_MAX + LABEL_BYTES {
             return self.refuse(Reason::TooLarge);
         }
         let mut header = numbered_as_first(header);
@@ -167,7 +170,7 @@ impl Dispatcher {
         if overtakes || self.journal.is_full(self.lanes.bytes(), sender.map(|sender| sender.at)) {
             return Admitted::Full;
         }
-        let (of, tag) = (header.to().type_id, payload.first().copied().unwrap_or(0));
+        let (of, tag) = (header.to().type_id, payload::tag(payload).unwrap_or(0) as u8);
         let variant = || Some((self.queues.flow().type_index(of)?, of, tag));
         let Some(slice) = self.broadcasts.slice(&self.link, broadcast, variant) else { return Admitted::Full };
         self.clock = self.clock.tick(now);
@@ -194,6 +197,7 @@ impl Dispatcher {
         while slice.shards < slice.shards_max
             && let Some((sent, payload, after)) = split_first(rest)
             && sent.is(Kind::Every)
+            && payload.len() <= BROADCAST_BYTES_MAX
             && is_plain(&sent)
             && let Some(ring) = link.ring_pair_of(sent.to().key)
         {

@@ -74,7 +74,8 @@ impl Dispatcher {
         let events = &mut self.pending.records.events;
         // Consecutive events usually have the same type.
         let mut current = None;
-        for (header, payload) in self.journal.closing_events() {
+        let earlier = self.oversized.stage_events(self.journal.closing_adopted());
+        for (header, payload) in earlier.chain(self.journal.closing_events()) {
             let emitter = header.from();
             let look_up =
                 || (emitter.type_id, self.registry.get(emitter.type_id).map_or(LOST_LAYOUT, |of| of.layout_hash));

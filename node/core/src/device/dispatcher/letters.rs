@@ -75,8 +75,7 @@ impl LetterSorter {
         }
         pending.records.letters.count_held(tenant, letter.payload.len() + letter.detail.len());
         journal.hold_letter(ring, in_ring, letter);
-        let mut notice = header.with_kind(KEPT_LETTER).with_reason(reason);
-        notice.len = 0;
+        let notice = header.with_kind(KEPT_LETTER).with_reason(reason).with_len(0);
         output.insert(0, (notice, Vec::new()));
         Some(output)
     }

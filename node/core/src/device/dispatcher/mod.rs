@@ -19,6 +19,7 @@ mod hosts;
 mod journal;
 mod keyed;
 mod letters;
+mod long_asks;
 mod moves;
 mod outcome;
 pub(in crate::device) mod oversized;
@@ -40,7 +41,7 @@ use std::time::Duration;
 
 use ringhold_actor::event::Event;
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::message::{HEADER_BYTES, Header, Kind, Reason, split_first};
+use ringhold_actor::message::{HEADER_BYTES, Header, Kind, PLAIN_BYTES_MAX, Reason, split_first};
 use ringhold_actor::registry::Registry;
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
@@ -93,8 +94,9 @@ pub struct Dispatcher {
     pub memory: ActorMemory,
     link: Link,
     registry: Arc<Registry>,
-    /// Whether the replies of any type are too large.
+    /// Whether the replies of any type are packed.
     has_large_replies: bool,
+    long_asks: long_asks::LongAsks,
     /// Which device owns each shard.
     shards: Arc<Shards>,
     /// When to retry, if the last ask was refused for lack of room.
@@ -153,7 +155,8 @@ impl Dispatcher {
             adoptions: Adoptions::default(),
             memory: ActorMemory::new(&link, registry.clone()),
             registry: registry.clone(),
-            has_large_replies: registry.types().iter().any(|of| of.reply_bytes > shape.payload_bytes_max()),
+            has_large_replies: registry.types().iter().any(|of| of.reply_bytes > PLAIN_BYTES_MAX),
+            long_asks: Default::default(),
             shards,
             poison: Poison::default(),
             has_host: false,
@@ -292,8 +295,17 @@ impl Dispatcher {
         if header.is(Kind::Every) {
             return self.admit_broadcast(header, payload, sender, now);
         }
-        if self.has_large_replies && self.oversized_reply_bytes(header).is_some() {
+        let long_reply_bytes = self.long_reply_bytes(header);
+        if long_reply_bytes.is_some_and(|bytes| bytes > self.reply_bytes_max()) {
             return self.refuse(Reason::TooLarge);
+        }
+        // A client's only ask does not wait for the batches of others.
+        let long_reply_bytes = long_reply_bytes.filter(|_| sender.is_some_and(|sender| sender.asks > 1));
+        let PendingAsks { asks, later, .. } = &self.pending;
+        if long_reply_bytes.is_some()
+            && !self.long_asks.has_room(|asker| asks.contains(&asker), |asker| later.contains_key(&asker))
+        {
+            return Admitted::Full;
         }
         let asks = is_ask(header);
         // One wide batch can reach the limit, so clients with few asks have a reserve beyond it.
@@ -339,14 +351,11 @@ impl Dispatcher {
         if asks {
             self.pending.asks.insert(header.from().key.0);
         }
+        if let Some(bytes) = long_reply_bytes {
+            self.long_asks.insert(header.from().key.0, bytes);
+        }
         self.memory.charge(header.to().type_id);
         Admitted::Taken
-    }
-
-    /// Returns the size of the reply to an ask, if it is too large. Such an ask is refused, because its handler could not answer.
-    pub(crate) fn oversized_reply_bytes(&self, ask: &Header) -> Option<usize> {
-        let bytes = self.registry.get(ask.to().type_id).filter(|_| ask.is(Kind::Ask))?.reply_bytes;
-        (bytes > self.link.segment().shape().payload_bytes_max()).then_some(bytes)
     }
 
     /// Returns how many asks may be in the device.

@@ -115,12 +115,12 @@ impl Undelivered {
 
     /// Returns the dead letter that a device makes of the message at this wall time.
     pub fn dated(self, device: &str, at_us: u64, registry: &Registry) -> DeadLetter {
-        let Undelivered { mut header, payload, reason, history, detail } = self;
+        let Undelivered { header, payload, reason, history, detail } = self;
         let (layout, payload) = match labelled::split(&payload) {
             Some((layout, original)) => (Some(layout), original.to_vec()),
             None => (registry.get(header.to().type_id).map(|of| of.layout_hash), payload),
         };
-        header.len = payload.len() as u16;
+        let header = header.with_len(payload.len());
         DeadLetter { header, payload, reason, at_us, device: device.into(), history, layout, detail }
     }
 }

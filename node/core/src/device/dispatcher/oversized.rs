@@ -1,16 +1,30 @@
-//! Keeps the [labelled] messages of a checkpoint or an adoption that no slot of the device takes.
+//! Keeps the [labelled] messages and the unsent events of a checkpoint or an adoption that no slot of the device takes.
 //!
-//! The host never gets such a message, so the next checkpoint lacks it. That same checkpoint stores its dead letter instead.
+//! The host never gets such a message, so the next checkpoint lacks it. That same checkpoint stores its dead letter, or the event,
+//! instead.
 
+use ringhold_actor::event::Event;
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_kernels::checkpoint::Record;
 use ringhold_wire::labelled;
 
 use super::{Dispatcher, Undelivered};
 
-/// The letters of such messages, until a checkpoint without the messages is durable.
+/// The letters of such messages and the events, until a checkpoint without the messages is durable.
 #[derive(Default)]
-pub(super) struct Oversized(Vec<Waiting>);
+pub(super) struct Oversized {
+    letters: Vec<Waiting>,
+    events: Vec<WaitingEvent>,
+}
+
+struct WaitingEvent {
+    header: Header,
+    payload: Vec<u8>,
+    /// As in [`Waiting`].
+    adoption: u64,
+    /// Whether the checkpoint of the closed cut stores the event.
+    is_staged: bool,
+}
 
 struct Waiting {
     letter: Undelivered,
@@ -20,7 +34,7 @@ struct Waiting {
     is_stored: Option<bool>,
 }
 
-/// Returns the message of a record for the host, if it is labelled and too large.
+/// Returns the message of a record for the host, if it is too large, and labelled or an event.
 pub(in crate::device) fn oversized<'a>(record: &Record<'a>, payload_bytes_max: usize) -> Option<(Header, &'a [u8])> {
     let (Record::Queued { header, payload, .. }
     | Record::Timer { header, payload, .. }
@@ -28,26 +42,40 @@ pub(in crate::device) fn oversized<'a>(record: &Record<'a>, payload_bytes_max: u
     else {
         return None;
     };
-    (payload.len() > payload_bytes_max && labelled::split(payload).is_some()).then_some((header, payload))
+    let is_kept = || labelled::split(payload).is_some() || Event::read(&header, payload).is_some();
+    (payload.len() > payload_bytes_max && is_kept()).then_some((header, payload))
 }
 
 impl Oversized {
     pub fn push(&mut self, header: &Header, payload: &[u8], adoption: u64) {
+        if Event::read(header, payload).is_some() {
+            let event = WaitingEvent { header: *header, payload: payload.to_vec(), adoption, is_staged: false };
+            return self.events.push(event);
+        }
         let reason = header.reason().filter(|_| header.is(Kind::DeadLetter)).unwrap_or(Reason::Malformed);
-        self.0.push(Waiting { letter: Undelivered::new(header, payload, reason), adoption, is_stored: None });
+        self.letters.push(Waiting { letter: Undelivered::new(header, payload, reason), adoption, is_stored: None });
     }
 
     /// Offers the letters to the checkpoint of a closed cut, which contains the adoptions up to `adopted`. `store` returns whether it
     /// has taken a letter.
     pub fn stage(&mut self, adopted: u64, mut store: impl FnMut(&Undelivered) -> bool) {
-        for waiting in &mut self.0 {
+        for waiting in &mut self.letters {
             waiting.is_stored = (waiting.adoption <= adopted).then(|| store(&waiting.letter));
         }
     }
 
-    /// Forgets the letters of a checkpoint that has become durable. Returns those that it has not stored.
+    /// Returns the events for the checkpoint of a closed cut, which contains the adoptions up to `adopted`.
+    pub fn stage_events(&mut self, adopted: u64) -> impl Iterator<Item = (Header, &[u8])> {
+        for event in &mut self.events {
+            event.is_staged = event.adoption <= adopted;
+        }
+        self.events.iter().filter(|event| event.is_staged).map(|event| (event.header, &event.payload[..]))
+    }
+
+    /// Forgets the letters and events of a checkpoint that has become durable. Returns the letters that it has not stored.
     pub fn commit(&mut self) -> impl Iterator<Item = Undelivered> {
-        let covered = self.0.extract_if(.., |waiting| waiting.is_stored.is_some());
+        self.events.retain(|event| !event.is_staged);
+        let covered = self.letters.extract_if(.., |waiting| waiting.is_stored.is_some());
         covered.filter(|waiting| waiting.is_stored == Some(false)).map(|waiting| waiting.letter)
     }
 }

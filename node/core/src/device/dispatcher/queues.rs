@@ -3,7 +3,7 @@
 
 use ringhold_actor::id::{ActorId, TypeId};
 use ringhold_actor::message::{Header, Kind};
-use ringhold_actor::queue::Queue;
+use ringhold_actor::queue::{CHUNK_BYTES, Queue};
 use ringhold_kernels::link::{Link, Refused};
 use ringhold_wire::frame::session_and_number;
 
@@ -97,16 +97,16 @@ impl AdmissionQueues {
         }
     }
 
-    /// Queues a client's message. If the queue is full, removes the oldest message and passes it to `dropped`.
+    /// Queues a client's message. If the queue is full, removes the oldest messages and passes them to `dropped`.
     pub(super) fn queue_dropping_oldest(
         &mut self,
         header: &Header,
         payload: &[u8],
-        dropped: impl FnOnce(&Header, &[u8]),
+        mut dropped: impl FnMut(&Header, &[u8]),
     ) {
-        if self.waiting.len() >= self.waiting_max {
-            let mut dropped = Some(dropped);
-            self.waiting.drain(|header, payload| dropped.take().map(|dropped| dropped(header, payload)).is_some());
+        while load(&self.waiting) >= self.waiting_max {
+            let mut oldest = Some(&mut dropped);
+            self.waiting.drain(|header, payload| oldest.take().map(|dropped| dropped(header, payload)).is_some());
         }
         self.waiting.push(header, payload);
     }
@@ -150,12 +150,12 @@ impl AdmissionQueues {
 
     /// Returns how many messages wait, in all three queues.
     pub(super) fn len(&self) -> usize {
-        self.undroppable() + self.waiting.len()
+        self.transit.len() + self.blocked.len() + self.waiting.len()
     }
 
-    /// Returns the number of waiting messages that no overflow policy limits.
+    /// Returns the `load` of the waiting messages that no overflow policy limits.
     pub fn undroppable(&self) -> usize {
-        self.transit.len() + self.blocked.len()
+        load(&self.transit) + load(&self.blocked)
     }
 
     /// Returns how many messages wait for closed shards.
@@ -255,6 +255,11 @@ fn push(
         flow.count(ring, header.to().type_id);
     }
     Ok(())
+}
+
+/// Returns the number of messages in a queue, in which a long one counts once more for each 4 KiB.
+fn load(queue: &Queue) -> usize {
+    queue.len() + queue.long_bytes() / CHUNK_BYTES
 }
 
 fn ingress_slots(link: &Link) -> usize {

@@ -47,7 +47,7 @@ impl Dispatcher {
             return self.continue_slice(batch, new, now, is_plain);
         }
         self.queues.follow_throttle(&self.link);
-        // The slow path refuses the asks that could not be answered.
+        // The slow path bounds the size of replies.
         let asks_max = if self.has_large_replies { 0 } else { self.pending_asks_max() };
         let Dispatcher { link, journal, pending, clock, queues, memory, .. } = self;
         let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };

@@ -23,6 +23,7 @@ use crate::device::state::idempotency::{Clocks, Keyed, Limits};
 use crate::device::state::lanes::Client;
 use crate::device::state::producers::Instance;
 use crate::membership::shards::ShardSet;
+use crate::shipped::account;
 
 const SLOTS: u32 = 4;
 
@@ -36,7 +37,7 @@ fn dispatcher_with(
     retention: Option<Retention>,
     shards: Arc<Shards>,
 ) -> (Arc<Segment>, Dispatcher) {
-    let shape = Shape { ingress_slots: SLOTS, egress_slots: 64, ..Shape::default() };
+    let shape = Shape { ingress_slots: SLOTS, egress_slots: 64, long_bytes_max: 3_036, ..Shape::default() };
     let segment = Segment::create(shape, 0, &Owners::all_here(1)).unwrap();
     let bell: Arc<dyn Bell> = Arc::new(NotifyBell::default());
     let link = Link::new(segment.clone(), Arc::new(vec![bell]));
@@ -179,6 +180,30 @@ fn a_message_that_is_too_large_is_a_dead_letter_and_holds_nothing_up() {
         assert_eq!((dispatcher.queues.undroppable(), dispatcher.unhandled()[&Reason::TooLarge]), (0, 2));
         assert!(admit(&mut dispatcher, message(Kind::Tell, 0)).is_empty());
     }
+}
+
+#[test]
+fn an_adopted_event_that_no_slot_takes_goes_into_the_checkpoint_that_has_its_adoption() {
+    let retention = Retention { retained_bytes_max: 1 << 20, committed: Default::default(), epoch: 1 };
+    let (_segment, mut dispatcher) = dispatcher_with(Overflow::Block, Some(retention), Arc::new(Shards::of_devices(1)));
+    let mut registry = Registry::new();
+    let emitter = ActorId::new(registry.register::<account::Actor>().unwrap().types()[0].type_id, Key(1));
+    dispatcher.registry = Arc::new(registry);
+    let value: Vec<u8> = (0..4_000u32).map(|at| (at % 251) as u8).collect();
+    let payload = [&value[..], &5u64.to_le_bytes(), &[Kind::Tell as u8, 0, 0, 0]].concat();
+    let to = ActorId::new(ringhold_actor::asker::ANSWERS, Key::of_shard(shard_of(emitter.key) as u32));
+    let header = Header::new(Kind::Tell, to, emitter, payload.len(), Hlc(1));
+    dispatcher.adopt(1, &Record::Out { header, payload: &payload }).unwrap();
+    let checkpoint = |dispatcher: &mut Dispatcher, epoch| {
+        dispatcher.begin_checkpoint(Some(epoch - 1));
+        dispatcher.close_cut(&[Cut { epoch, ..Cut::default() }], None, &mut Vec::new(), &mut Outcome::default());
+        let records = dispatcher.write_shard_records("cpu0", 1);
+        dispatcher.commit(&mut Outcome::default());
+        records.windows(value.len()).filter(|bytes| *bytes == value).count()
+    };
+    assert_eq!(checkpoint(&mut dispatcher, 2), 0);
+    dispatcher.adoptions.mark_taken(1);
+    assert_eq!([checkpoint(&mut dispatcher, 3), checkpoint(&mut dispatcher, 4)], [1, 0]);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use ringhold_actor::message::{Header, Kind, Reason, append, split_first};
 use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_actor::schema::Schema;
 use ringhold_actor::schema::lineage::MARKED_VERSION_MAX;
+use ringhold_actor::schema::packed::payload;
 use ringhold_cluster::state::Member;
 use ringhold_wire::frame::session_and_number;
 use ringhold_wire::idempotency::without_key;
@@ -84,7 +85,7 @@ impl FormerTypes {
     pub fn update(&self, messages: &mut Vec<u8>) {
         let before = std::mem::take(messages);
         let mut rest = &before[..];
-        while let Some((mut sent, whole, after)) = split_first(rest) {
+        while let Some((sent, whole, after)) = split_first(rest) {
             let (header, payload, _) = without_key(sent, whole);
             if header.is(Kind::Ask) {
                 self.asked.lock().insert(session_and_number(header.from()).1, header.to().type_id);
@@ -93,8 +94,7 @@ impl FormerTypes {
                 Some(mut converted) => {
                     // The trailer with an idempotency key, if there is one.
                     converted.extend(&whole[payload.len()..]);
-                    sent.len = converted.len() as u16;
-                    append(messages, &sent, &converted);
+                    append(messages, &sent.with_len(converted.len()), &converted);
                 }
                 None => append(messages, &sent, whole),
             }
@@ -181,7 +181,7 @@ impl FormerTypes {
                 (_, None) => Err(NotConverted::NoCounterpart("Reply".into())),
             },
         };
-        let (mut header, payload) = match converted {
+        let (header, payload) = match converted {
             Ok(payload) => (header.without_reason(), payload),
             Err(why) => {
                 const FAILURE: &str = "cannot convert a reply to a layout that the client can read";
@@ -190,8 +190,7 @@ impl FormerTypes {
                 (header.with_kind(Kind::Error).with_reason(Reason::NoReply), FAILURE.into())
             }
         };
-        header.len = payload.len() as u16;
-        Some((header, payload))
+        Some((header.with_len(payload.len()), payload))
     }
 
     /// Returns a type, and the former version that a reply's mark names. The largest mark stands for all later versions too.
@@ -223,7 +222,8 @@ fn convert_back(then: &Version, now: &Schema, message: &[u8]) -> Result<Vec<u8>,
     let converted = then.message_for_then(message, now)?;
     let meaning = |message: &[u8]| {
         let mut meaning = Vec::new();
-        now.write_meaning(&message[..now.message.size()], &mut meaning);
+        let trailer = payload::trailer(message, now.message.size()).unwrap_or_default();
+        now.write_meaning(&message[..message.len() - trailer.len()], &mut meaning);
         meaning
     };
     if then.changes_messages() && meaning(&then.message(&converted)?) != meaning(message) {

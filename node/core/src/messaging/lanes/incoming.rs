@@ -131,7 +131,7 @@ impl LaneReceiver<'_> {
             }
             let converted = if self.former.is_empty() { None } else { self.former.message(&header, payload) };
             let payload = converted.as_deref().unwrap_or(payload);
-            header.len = payload.len() as u16;
+            header = header.with_len(payload.len());
             if envelope.numbered.is_none() && self.router.routes.device_of(header.to()).is_some() {
                 append(plain, &header, payload);
                 continue;

@@ -31,9 +31,11 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use ringhold_actor::former::Version;
+use ringhold_actor::message::PLAIN_BYTES_MAX;
 use ringhold_actor::message::{Header, Reason, split_first};
 use ringhold_actor::registry::Registry;
 use ringhold_actor::schema::Type;
+use ringhold_cluster::peers::lane::Growth;
 use ringhold_cluster::peers::lane::{Envelope, HOPS_MAX, Inbound, LANE_BYTES_MAX, Numbered, Outbound};
 use ringhold_cluster::state::{Member, NodeNumber, State};
 use ringhold_wire::labelled::LABEL_BYTES;
@@ -51,6 +53,8 @@ use crate::device::table::TableFull;
 pub const UNREACHABLE_LIMIT: Duration = Duration::from_secs(30);
 /// How many messages may wait at one dispatcher before this node stops reading from other nodes.
 const WAITING_MAX: usize = 65_536;
+/// Up to this growth of its messages, a type does not shorten the batches on a lane.
+const USUAL_GROWTH_MAX: usize = 256;
 /// The polling interval of a waiting reader.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long a batch waits for the device that its messages are numbered for. Nodes do not all learn at the same time
@@ -74,8 +78,7 @@ pub(crate) struct Lanes {
     begun: Notify,
     /// The number of lanes that are over their bound.
     crowded: AtomicUsize,
-    /// The maximum number of bytes by which a message can grow when it is converted to a former version of its type.
-    grows: usize,
+    growth: Growth,
 }
 
 /// A lane to another node.
@@ -99,15 +102,23 @@ struct IncomingLane {
 
 impl Lanes {
     pub(crate) fn new(registry: &Registry) -> Lanes {
-        let more = |then: &Type, now: &Type| then.size().saturating_sub(now.size());
-        let grows = registry.types().iter().flat_map(|now| {
+        // A packed value may be much smaller than its layout.
+        let more = |then: &Type, now: &Type| {
+            let least = if now.size() > PLAIN_BYTES_MAX { 0 } else { now.size() };
+            if then == now { 0 } else { then.size().saturating_sub(least) }
+        };
+        let mut growth = Growth { usual_bytes: LABEL_BYTES.next_multiple_of(8), of_types: Vec::new() };
+        for now in registry.types() {
             let of = |then: &Version| {
                 let (then, now) = (&then.schema, &now.schema);
                 more(&then.message, &now.message).max(more(&then.reply, &now.reply))
             };
-            now.formers.iter().map(of)
-        });
-        Lanes { grows: grows.fold(LABEL_BYTES.next_multiple_of(8), usize::max), ..Lanes::default() }
+            match now.formers.iter().map(of).max().unwrap_or(0) {
+                bytes @ ..=USUAL_GROWTH_MAX => growth.usual_bytes = growth.usual_bytes.max(bytes),
+                bytes => growth.of_types.push((now.type_id, bytes)),
+            }
+        }
+        Lanes { growth, ..Lanes::default() }
     }
 
     fn to(&self, node: NodeNumber) -> Arc<OutgoingLane> {
@@ -116,7 +127,7 @@ impl Lanes {
             return lane.clone();
         }
         let mut out = Outbound::default();
-        out.grows = self.grows;
+        out.growth = self.growth.clone();
         let lane = Arc::new(OutgoingLane {
             node,
             out: Mutex::new(out),

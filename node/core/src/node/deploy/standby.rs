@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_actor::message::PAYLOAD_BYTES_MAX;
+use ringhold_actor::message::VALUE_BYTES_MAX;
 use ringhold_cluster::state::State;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{Code, Failed, Owners, Request, Response, TypeLayout};
@@ -55,7 +55,7 @@ pub(super) async fn stand_by(
     let about = About {
         node: cluster.options.node.clone(),
         home: Home { id: cluster.id(), number: cluster.number() },
-        payload_bytes_max: PAYLOAD_BYTES_MAX as u32,
+        payload_bytes_max: VALUE_BYTES_MAX as u32,
         types: registry.types().iter().map(|of| TypeLayout::of(&of.schema)).collect(),
     };
     let standby = Arc::new(Standby { cluster: cluster.clone(), about, why });

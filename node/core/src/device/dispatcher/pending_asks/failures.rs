@@ -101,7 +101,7 @@ impl Failures {
         // Only an actor can provide an asker.
         let of = self.registry.get(header.to().type_id).filter(|_| !is_invalid && !header.from().is_client());
         let mut answers = Vec::new();
-        for waiting in of.into_iter().flat_map(|of| (of.askers_in)(payload)) {
+        for waiting in of.into_iter().flat_map(|of| of.askers_of(payload).0) {
             let text = site.map_or(Vec::new(), |site| site.to_error(ANSWER_TEXT_BYTES));
             answers.push(asker::answer(header.to(), waiting, (Kind::Error, Some(reason)), &text, Hlc(header.hlc)));
         }
@@ -124,8 +124,7 @@ fn after_a_handler(reason: Reason) -> Reason {
     if Code::from(reason).is_retry_safe() { Reason::NoReply } else { reason }
 }
 
-fn with_detail(mut error: Header, detail: &Detail) -> (Header, Vec<u8>) {
+fn with_detail(error: Header, detail: &Detail) -> (Header, Vec<u8>) {
     let text = detail.to_string().into_bytes();
-    error.len = text.len() as u16;
-    (error, text)
+    (error.with_len(text.len()), text)
 }

@@ -273,8 +273,8 @@ impl Edit {
                 // Drop the actor's messages to itself: they would revive a deleted actor, or act on a state that they
                 // were not meant for.
                 Record::Queued { header, payload, .. } | Record::Timer { header, payload, .. } if is_ended(&header) => {
-                    let forwarded = payload.get(of.message_bytes..).and_then(|behind| behind.try_into().ok());
-                    let askers = (of.askers_in)(payload).into_iter().chain(forwarded.map(asker::decode_trailer));
+                    let (in_fields, forwarded) = of.askers_of(payload);
+                    let askers = in_fields.into_iter().chain(forwarded);
                     dropped.extend(askers.map(|asker| (header.to(), asker)));
                 }
                 Record::Cut(cut) => plan.cuts.push((part, cut)),

@@ -14,6 +14,7 @@
 //! | 24 | | running: the keys of the askers, u64 each, from the first on. Otherwise the payload of the answer |
 
 use ringhold_actor::id::TypeId;
+use ringhold_actor::message::PAYLOAD_BYTES_MAX;
 use ringhold_actor::message::Reason;
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
@@ -142,7 +143,7 @@ fn read(record: &Record<'_>) -> Option<(Digest, Entry, Vec<u64>)> {
             repeats.extend(others.iter().map(|key| u64::from_le_bytes(*key)));
             Outcome::Running { asker: u64::from_le_bytes(*asker), of: TypeId(word) }
         }
-        _ if rest.len() > usize::from(u16::MAX) => return None,
+        _ if rest.len() > PAYLOAD_BYTES_MAX => return None,
         (2, _) => Outcome::Replied { layout: word, reply: Payload::from_slice(rest) },
         (3, _) => Outcome::Failed { reason: Reason::from_u8(word.try_into().ok()?)?, text: Payload::from_slice(rest) },
         _ => return None,

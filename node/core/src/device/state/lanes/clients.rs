@@ -25,10 +25,10 @@ use records::{Recording, Unrecorded};
 /// replies in the order in which they were produced, so all its unread replies are among the retained ones.
 const ANSWERS_MAX: usize = wire::ASKS_MAX as usize;
 /// The maximum size of one client's retained replies. Beyond this size, the oldest reply is dropped. A client that
-/// loses its connection before reading that reply is told that the reply was dropped.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// Replies up to this size never reach that limit.
-pub const ALWAYS_RETAINED_BYTES: usize = ANSWER_BYTES_MAX / ANSWERS_MAX;
+/// loses its connection before reading that reply is told that the reply was dropped. Plain replies never reach it. Asks
+/// for packed ones wait while a client is behind with reading, so its unread replies stay below it too.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+const _: () = assert!(ANSWERS_MAX * ringhold_actor::message::PLAIN_BYTES_MAX <= ANSWER_BYTES_MAX);
 
 /// The payload of a reply. A typical one needs no allocation.
 pub type Payload = SmallVec<[u8; 16]>;

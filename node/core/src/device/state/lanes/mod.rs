@@ -14,7 +14,7 @@ mod by_client;
 mod clients;
 mod devices;
 
-pub use clients::{ALWAYS_RETAINED_BYTES, Client, ClientLanes, Payload, Seen, key_of};
+pub use clients::{Client, ClientLanes, Payload, Seen, key_of};
 pub use devices::{Away, DeviceLanes};
 
 /// The kinds of records that lanes add to a checkpoint.

@@ -161,7 +161,7 @@ impl Retained {
             self.bytes -= front.messages.len();
             let mut emptied = self.chunks.pop_front().expect("there is a front").messages;
             emptied.clear();
-            if self.spare.len() < SPARE_MAX {
+            if self.spare.len() < SPARE_MAX && emptied.capacity() <= 2 * CHUNK_BYTES {
                 self.spare.push(emptied);
             }
             self.next.chunk = self.next.chunk.saturating_sub(1);

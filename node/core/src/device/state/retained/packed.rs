@@ -21,7 +21,7 @@ fn successor(before: &Header, steps: u32, to: Key) -> Header {
 /// Appends a message after the one with the header `before`, which it updates. The first follows the default header.
 #[inline(always)]
 pub(super) fn append(bytes: &mut Vec<u8>, before: &mut Header, header: &Header, payload: &[u8]) {
-    assert_eq!(usize::from(header.len), payload.len());
+    assert_eq!(header.len(), payload.len());
     let mut header = *header;
     header.lap = 0;
     let from_step = header.from().key.0.wrapping_sub(before.from().key.0) as u16;
@@ -48,7 +48,7 @@ pub(super) fn split_first<'a>(bytes: &'a [u8], before: &Header) -> Option<(Heade
         0 => (Header::from_bytes(bytes.first_chunk()?), HEADER_BYTES),
         steps => (successor(before, steps, Key(u64::from_le_bytes(*rest.first_chunk()?))), SHORT_BYTES),
     };
-    let (payload, rest) = bytes[head_bytes..].split_at(header.len.into());
+    let (payload, rest) = bytes[head_bytes..].split_at(header.len());
     Some((header, payload, rest))
 }
 

@@ -15,6 +15,7 @@ use ringhold_actor::former::{NotConverted, Version};
 use ringhold_actor::id::TypeId;
 use ringhold_actor::message::{Header, Kind, Reason, append, split_first};
 use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::packed::payload;
 use ringhold_cluster::state::Member;
 use ringhold_kernels::checkpoint::{self, Kind as RecordKind, Record, Stored};
 use ringhold_storage::checkpoints::{self, Checkpoints};
@@ -223,11 +224,7 @@ impl Conversion {
         if !is_message {
             return Ok(None);
         }
-        let resized = |payload: Vec<u8>| {
-            let mut header = *header;
-            header.len = payload.len() as u16;
-            (header, payload)
-        };
+        let resized = |payload: Vec<u8>| (header.with_len(payload.len()), payload);
         // After a rollback, the type may have the message again.
         if let Some((layout, original)) = labelled::split(payload) {
             let now = self.registry.get(header.to().type_id).filter(|now| now.layout_hash == layout);
@@ -248,7 +245,7 @@ impl Conversion {
             }
         };
         if converted.is_none() && !is_letter {
-            let tag = payload.first_chunk().copied().map_or(u32::MAX, u32::from_le_bytes);
+            let tag = payload::tag(payload).unwrap_or(u32::MAX);
             let mut unconverted = self.unconverted.lock();
             let counts = unconverted.entry((layout, tag)).or_default();
             let others = if header.is(Kind::Ask) { &mut counts.asks } else { &mut counts.tells };

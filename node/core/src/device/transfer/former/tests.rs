@@ -149,7 +149,7 @@ fn a_message_without_a_counterpart_keeps_its_bytes_and_its_layout() {
 }
 
 #[test]
-fn an_event_inside_a_worker_keeps_its_bytes_and_its_first_layout_or_becomes_a_gap() {
+fn an_event_inside_a_worker_keeps_its_bytes_and_its_first_layout() {
     let value = before::Reply::Is { watts: 700 }.to_bytes();
     let payload = [&value[..], &[0; 8], &[Kind::Tell as u8, 0, 0, 0]].concat();
     let emitter = ActorId::new(before::Actor::TYPE.of_tenant(Tenant(3)), Key(3));
@@ -162,10 +162,6 @@ fn an_event_inside_a_worker_keeps_its_bytes_and_its_first_layout_or_becomes_a_ga
     let marked = contents(&Conversion::new(layouts, &registry::<unrelated::Actor>(), u64::MAX), converted.0).remove(0);
     assert_eq!(Event::read(&header, &marked).unwrap().value, value);
     assert_eq!(event::layout_of(&marked), Some(ActorType::of::<before::Actor>().layout_hash));
-
-    let (header, lost) = Record::Out { header, payload: &marked }.too_large(marked.len() - 1).unwrap();
-    assert!(Event::read(&header, lost).is_some() && header.from() == emitter && usize::from(header.len) == lost.len());
-    assert_eq!(event::layout_of(lost), Some(event::LOST_LAYOUT));
 }
 
 #[test]
