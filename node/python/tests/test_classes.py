@@ -246,8 +246,8 @@ def test_a_class_must_match_the_cluster(cluster, load):
             "(self) -> None: pass",
             r"\.py:2: cannot compile this actor: .*MiB",
         ),
-        ("Annotated[list[int], 500]", "(self) -> Annotated[list[int], 500]: return self.all", "no message can hold"),
-        ("int", "(self, all: Annotated[list[int], 500]) -> None: pass", r"\.py:2: cannot compile this actor"),
+        ("int", "(self) -> Annotated[list[int], 200_000]: return [self.all]", "the limit is 1,000,000"),
+        ("int", "(self, all: Annotated[list[int], 200_000]) -> None: pass", r"\.py:2: cannot compile this actor"),
     ],
 )
 def test_sizes_beyond_the_limits_are_refused(attribute, method, expected, load):

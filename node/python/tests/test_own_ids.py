@@ -28,7 +28,7 @@ AWKWARD = [
     "zoë/100%@example.com",
     'o\'neil,"x"@b.c',
 ]
-# A request's body is limited to 1 MiB.
+# A request's body is limited to 8 MiB.
 HTTP_BATCH = 5000
 # The joined rows, and those of them that lack a partner or differ from it.
 JOIN = """

@@ -15,8 +15,10 @@ NESTED_ENTRIES = 16
 """For a collection inside another or inside a record, where capacities multiply."""
 UNNAMED = "OverflowError: the value exceeds its default capacity"
 
-# The largest payload on a GPU, less a tag, a timer or an asker in the message, and the trailer of a forwarded ask or an event.
-_FIELD_BYTES_MAX = 3036 - 8 - 16 - 12
+# The largest payload on a GPU, less a tag.
+_SLOT_BYTES = 3036 - 8
+# That leaves room for a timer or an asker in the message, and for the trailer of a forwarded ask or an event.
+_FIELD_BYTES_MAX = _SLOT_BYTES - 16 - 12
 _GROWTH = 4
 
 
@@ -71,7 +73,7 @@ def as_defaults(of: t.Type) -> t.Type:
 
 
 def fits(fields: Sequence[t.Type], key: t.Type) -> bool:
-    """Returns whether a message or a reply fits into the largest slot."""
+    """Returns whether a message or a reply fits into the largest slot of a GPU."""
     room = _FIELD_BYTES_MAX - (0 if key == t.U64 else _padded(layout(key)[0], 8))
     return _struct([layout(of) for of in fields])[0] <= room
 
@@ -92,7 +94,7 @@ def fitted(fields: Sequence[t.Type], key: t.Type) -> list[t.Type]:
         smaller = [_mapped(of, limited) for of in fields]
         if fits(smaller, key):
             return smaller
-    return list(fields)
+    return smaller if _struct([layout(of) for of in smaller])[0] <= _SLOT_BYTES else list(fields)
 
 
 def layout(of: t.Type) -> tuple[int, int]:

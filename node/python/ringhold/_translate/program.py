@@ -67,8 +67,6 @@ class Translation:
     origins: list[Origin]
     sites: dict[type, list[Site]]
     """The places where each class can fault. It includes the classes that the given ones send to."""
-    defers: bool
-    """Whether a message or a reply may travel with an asker."""
     implied: Edits
     """The drops and renames that a deploy needs beside the given ones."""
     events: dict[type, dict[str, t.Record]]
@@ -202,13 +200,11 @@ class _Program:
             text = "".join(f"{line.text}\n" for line in lines)
         sites = {each.cls: list(each.sites) for each in modules}
         events = {each.cls: each.events for each in modules}
-        defers = any(function and function.defers for each in modules for function in each.functions.values())
         clock_readers = {each.cls: list(each.clock_readers) for each in modules}
         return Translation(
             text,
             [line.origin for line in lines],
             sites,
-            defers,
             implied,
             events,
             clock_readers,
