@@ -15,6 +15,7 @@ use std::path::PathBuf;
 use ringhold_actor::former::Version;
 use ringhold_actor::id::{Form, Key};
 use ringhold_actor::schema::Schema;
+use ringhold_actor::schema::packed::payload::Codec;
 use ringhold_table::Row;
 
 use super::{Error, damaged, io_at};
@@ -60,26 +61,36 @@ impl RowWriter {
     }
 }
 
-/// The messages of actors to themselves, encoded as an import takes them.
+/// The messages of actors to themselves.
 #[derive(Default)]
-pub struct Timers(HashMap<Key, Vec<u8>>);
+pub struct Timers(HashMap<Key, Vec<Timer>>);
+
+struct Timer {
+    due_us: u64,
+    stamp: u64,
+    /// It may be packed.
+    message: Box<[u8]>,
+}
 
 impl Timers {
-    const NONE: [u8; 4] = [0; 4];
-
     pub fn push(&mut self, key: Key, due_us: u64, stamp: u64, message: &[u8]) {
-        let encoded = self.0.entry(key).or_insert_with(|| Timers::NONE.into());
-        let count = encoded.first_chunk_mut().expect("the count comes first");
-        *count = (u32::from_le_bytes(*count) + 1).to_le_bytes();
-        encoded.extend([&due_us.to_le_bytes()[..], &stamp.to_le_bytes(), message].concat());
+        let timer = Timer { due_us, stamp, message: message.into() };
+        self.0.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(timer);
     }
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    fn of(&self, key: Key) -> &[u8] {
-        self.0.get(&key).map_or(&Timers::NONE, Vec::as_slice)
+    /// Encodes an actor's timers as an import takes them.
+    fn encode(&self, key: Key, messages: &Codec) -> Vec<u8> {
+        let timers = self.0.get(&key).map_or(&[][..], Vec::as_slice);
+        let mut encoded = (timers.len() as u32).to_le_bytes().to_vec();
+        for Timer { due_us, stamp, message } in timers {
+            encoded.extend(due_us.to_le_bytes().into_iter().chain(stamp.to_le_bytes()));
+            encoded.extend_from_slice(&messages.unpack(message).expect("this process has packed it"));
+        }
+        encoded
     }
 }
 
@@ -145,10 +156,11 @@ impl RowFile {
     ) -> Result<Edited, Error> {
         let (mut reader, mut import) = (self.reader()?, client.import(&self.schema, options));
         let mut bytes = Vec::new();
+        let messages = Codec::of(&self.schema.message);
         for done in 0..self.actors {
             let row = self.next(&mut reader, &mut bytes)?;
-            let timers = self.timers.as_ref().map(|timers| timers.of(row.key));
-            import.push_with_timers(row, timers).await?;
+            let timers = self.timers.as_ref().map(|timers| timers.encode(row.key, &messages));
+            import.push_with_timers(row, timers.as_deref()).await?;
             progress(done);
         }
         Ok(import.finish().await?)

@@ -50,7 +50,7 @@ pub const FRAME_BYTES_TARGET: usize = 64 << 10;
 const _: () = assert!(FRAME_BYTES_TARGET + HEADER_BYTES + PAYLOAD_BYTES_MAX <= FRAME_BYTES_MAX);
 
 /// The version of the frame format: the protocol version that introduced it.
-pub const FRAME_VERSION: u8 = 5;
+pub const FRAME_VERSION: u8 = 11;
 
 /// In frames to the client: the node is stopping. The client finishes its side of the lane, and keeps unsent messages for the
 /// next connection.
@@ -67,8 +67,7 @@ pub const FLAG_MOVED: u8 = 4;
 pub const FLAG_TRACES: u8 = 8;
 /// In every frame to the node: the messages are [packed].
 pub const FLAG_PACKED: u8 = 16;
-/// In frames to the client: a batch may widen its window. The node delays asks that find no room instead of refusing them, and can
-/// retain the largest replies to all of the client's asks.
+/// In frames to the client: a batch may widen its window. The node delays asks that find no room instead of refusing them.
 pub const FLAG_WIDE: u8 = 32;
 /// In frames to the client: `release` includes messages that are not durable and never will be, because their device has stopped.
 pub const FLAG_NOT_DURABLE: u8 = 64;

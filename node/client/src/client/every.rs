@@ -14,6 +14,7 @@ use ringhold_actor::id::{ActorId, Key, SHARDS, TypeId};
 use ringhold_actor::message::BROADCAST_BYTES_MAX;
 use ringhold_actor::message::{Kind, Reason};
 use ringhold_actor::schema::Schema;
+use ringhold_actor::schema::packed::payload;
 use ringhold_wire::network::BoxFuture;
 use ringhold_wire::wire::{BroadcastFailures, Key64, LETTERS_MAX, LetterFilter, Request, Response, table};
 use tokio::time::{Instant, timeout_at};
@@ -111,7 +112,8 @@ impl Client {
         self.step_every_raw(&M::Actor::schema(), &payload, ticks, &|| limit).await
     }
 
-    /// Like [`Client::tell_every`], for an actor type known only by its schema. `payload` is a message in that type's layout.
+    /// Like [`Client::tell_every`], for an actor type known only by its schema. `payload` is a message in that type's layout. One
+    /// above 3,036 bytes must be [packed](payload::pack).
     pub fn tell_every_raw<'a>(&'a self, of: TypeId, payload: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { self.broadcast(of, payload).await.map(|_| ()) })
     }
@@ -126,6 +128,7 @@ impl Client {
         limit: &'a (dyn Fn() -> Duration + Sync),
     ) -> BoxFuture<'a, Result<(), StepError>> {
         Box::pin(async move {
+            let payload = &payload::pack(&of.message, payload);
             for done in 0..ticks {
                 let (key, mut error) = match self.tick(of.type_id(), payload, limit().min(LIMIT_MAX)).await {
                     Ok(None) => continue,

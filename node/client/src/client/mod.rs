@@ -442,7 +442,8 @@ impl Client {
     }
 
     /// Like [`Client::ask_with`], for an actor type known only by its schema. The message and the reply are in that
-    /// type's layout. A reply whose layout exceeds 3,036 bytes is packed: see [`unpack`](ringhold_actor::schema::packed::payload::unpack).
+    /// type's layout. If a layout exceeds 3,036 bytes, its values may be
+    /// [packed](ringhold_actor::schema::packed::payload): `pack` the message to send less, and `unpack` the reply.
     pub fn ask_raw<'a>(
         &'a self,
         to: impl Into<Recipient>,

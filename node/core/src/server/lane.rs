@@ -219,6 +219,7 @@ async fn admit<'a>(body: &'a [u8], mark: u64, session: &Arc<Session>, shared: &S
             biased;
             () = shared.admission_closed.wait() => {}
             () = ingress.room() => {}
+            () = session.reader.notified(), if session.is_behind_with_answers() => {}
             () = tokio::time::sleep(ROOM_RETRY) => {}
         }
         // Waiting sessions wake in a fixed order, so a session that has just made progress yields to the others.
@@ -249,6 +250,9 @@ async fn write(
         let has_all = || session.no_ask_waits() || (stops && shared.unanswered(session) == 0);
         let last = ended.0.load(SeqCst) && (moved || has_all());
         session.swap_outgoing(&mut buffer);
+        if buffer.len() >= wire::ANSWER_BYTES_MAX {
+            session.reader.notify_one();
+        }
         let stopping = if stops { FLAG_STOPPING } else { 0 };
         let flags = if moved { stopping | FLAG_MOVED } else { stopping };
         let now = (session.taken(), session.covered(), flags);

@@ -284,7 +284,7 @@ impl Spools {
                 let payload = spool.messages.unpack(payload).unwrap_or_default();
                 // A forwarded ask loses its asker.
                 if let Some(message) = payload.get(..spool.message_bytes) {
-                    spool.timers.push(header.to().key, due_us, header.hlc, message);
+                    spool.timers.push(header.to().key, due_us, header.hlc, &spool.messages.pack(message));
                 }
                 return Ok(());
             }

@@ -41,6 +41,10 @@ pub struct Consumer<A> {
     _tasks: JoinSet<()>,
 }
 
+/// The size of a page's events in their layout, if each takes only [`EVENT_BYTES_MIN`] in the page.
+const UNPACKED_PAGE_BYTES: usize = 128 << 20;
+const EVENT_BYTES_MIN: usize = 32;
+
 impl Client {
     /// Opens the consumer of this name for an actor type of this client's tenant, and creates it if necessary. A name is 1 to 64
     /// bytes of text. A new consumer starts at the oldest event that is still stored.
@@ -61,7 +65,9 @@ impl Client {
 
     /// Like [`Client::consumer`], for a type that is known only by its schema.
     pub async fn consumer_of(&self, schema: &Schema, name: &str) -> Result<Consumer<Untyped>, Error> {
-        self.consumer_with_pages(schema, name, PAGE_BYTES).await
+        // A table of a batch has the whole layout for each event, however small that is when it is packed.
+        let page_bytes = UNPACKED_PAGE_BYTES / schema.reply.size().max(1) * EVENT_BYTES_MIN;
+        self.consumer_with_pages(schema, name, PAGE_BYTES.min(page_bytes as _)).await
     }
 
     /// Like [`Client::consumer_of`], with smaller batches. The consumer's memory is a few of them, and one for each node.

@@ -1,11 +1,12 @@
 //! Bounds the size of the replies that a device owes. The limit on the number of asks alone would allow gigabytes.
 
 use ringhold_actor::message::{Header, Kind, PLAIN_BYTES_MAX, VALUE_BYTES_MAX};
+use ringhold_actor::registry::Registry;
 
 use super::Dispatcher;
 
-/// The size of the replies' layouts at which further asks wait: for the asks in the device, and for those that a handler has forwarded or
-/// kept. The second limit is generous, because such asks may wait for later ones.
+/// The size of the replies' layouts up to which asks are admitted: for the asks in the device, and for those that a handler has
+/// forwarded or kept. The second limit is generous, because such asks may wait for a long time.
 const RUNNING_BYTES_MAX: usize = 16 << 20;
 const DEFERRED_BYTES_MAX: usize = 1 << 30;
 
@@ -14,6 +15,16 @@ const DEFERRED_BYTES_MAX: usize = 1 << 30;
 pub(super) struct LongAsks {
     running: Owed,
     deferred: Owed,
+}
+
+/// Whether another ask may be admitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Room {
+    Free,
+    /// Once handlers have run.
+    Soon,
+    /// Once deferred asks are answered.
+    Unknown,
 }
 
 #[derive(Default)]
@@ -31,10 +42,9 @@ impl Owed {
 }
 
 impl LongAsks {
-    /// Returns whether another ask may be admitted.
-    pub fn has_room(&mut self, is_running: impl Fn(u64) -> bool, is_deferred: impl Fn(u64) -> bool) -> bool {
-        if self.running.bytes < RUNNING_BYTES_MAX && self.deferred.bytes < DEFERRED_BYTES_MAX {
-            return true;
+    pub fn room(&mut self, is_running: impl Fn(u64) -> bool, is_deferred: impl Fn(u64) -> bool) -> Room {
+        if self.known_room() == Room::Free {
+            return Room::Free;
         }
         let mut asks = std::mem::take(&mut self.running).asks;
         if self.deferred.bytes >= DEFERRED_BYTES_MAX {
@@ -47,7 +57,17 @@ impl LongAsks {
                 self.deferred.insert(asker, bytes);
             }
         }
-        self.running.bytes < RUNNING_BYTES_MAX && self.deferred.bytes < DEFERRED_BYTES_MAX
+        self.known_room()
+    }
+
+    fn known_room(&self) -> Room {
+        if self.deferred.bytes >= DEFERRED_BYTES_MAX {
+            Room::Unknown
+        } else if self.running.bytes >= RUNNING_BYTES_MAX {
+            Room::Soon
+        } else {
+            Room::Free
+        }
     }
 
     pub fn insert(&mut self, asker: u64, reply_bytes: usize) {
@@ -55,14 +75,19 @@ impl LongAsks {
     }
 }
 
+/// Returns the size of the layout of an ask's reply, if that is large enough to be packed.
+pub(super) fn long_reply_bytes(registry: &Registry, ask: &Header) -> Option<usize> {
+    Some(registry.get(ask.to().type_id)?.reply_bytes).filter(|bytes| *bytes > PLAIN_BYTES_MAX)
+}
+
 impl Dispatcher {
-    /// Returns the size of the layout of an ask's reply, if that is large enough to be packed.
+    /// Like `long_reply_bytes`, for any message.
     #[inline]
     pub(crate) fn long_reply_bytes(&self, ask: &Header) -> Option<usize> {
         if !self.has_large_replies || !ask.is(Kind::Ask) {
             return None;
         }
-        Some(self.registry.get(ask.to().type_id)?.reply_bytes).filter(|bytes| *bytes > PLAIN_BYTES_MAX)
+        long_reply_bytes(&self.registry, ask)
     }
 
     /// Returns the limit on a type's replies. An ask to a type that exceeds it is refused, because its handler could not answer.
@@ -84,19 +109,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn asks_wait_while_the_unanswered_ones_could_fill_a_limit() {
+    fn no_ask_is_admitted_while_the_unanswered_ones_could_fill_a_limit() {
         let mut long = LongAsks::default();
         let mut next = 0;
         let mut admit = |is_running: fn(u64) -> bool, is_deferred: fn(u64) -> bool| {
-            while next < 5_000 && long.has_room(is_running, is_deferred) {
+            while next < 5_000 && long.room(is_running, is_deferred) == Room::Free {
                 long.insert(next, 1 << 20);
                 next += 1;
             }
-            next
+            (next, long.room(is_running, is_deferred))
         };
-        assert_eq!(admit(|_| true, |_| false), 16);
-        assert_eq!(admit(|asker| asker != 7, |_| false), 17);
-        assert_eq!(admit(|_| false, |_| true), 1_025);
-        assert_eq!(admit(|_| false, |_| false), 5_000);
+        assert_eq!(admit(|_| true, |_| false), (16, Room::Soon));
+        assert_eq!(admit(|asker| asker != 7, |_| false), (17, Room::Soon));
+        assert_eq!(admit(|_| false, |_| true), (1_025, Room::Unknown));
+        assert_eq!(admit(|_| false, |_| false), (5_000, Room::Free));
     }
 }

@@ -64,6 +64,7 @@ use dropped::DroppedAsks;
 use flow_control::{Entry, Policy};
 pub use journal::{Journal, Retention};
 use letters::{KEPT_LETTER, LetterSorter, Sorting};
+use long_asks::{LongAsks, Room};
 pub use moves::Left;
 use moves::ShardMove;
 pub use outcome::{Admitted, FaultReport, Loss, Outcome, Sender, Totals, Undelivered};
@@ -96,7 +97,7 @@ pub struct Dispatcher {
     registry: Arc<Registry>,
     /// Whether the replies of any type are packed.
     has_large_replies: bool,
-    long_asks: long_asks::LongAsks,
+    long_asks: LongAsks,
     /// Which device owns each shard.
     shards: Arc<Shards>,
     /// When to retry, if the last ask was refused for lack of room.
@@ -156,7 +157,7 @@ impl Dispatcher {
             memory: ActorMemory::new(&link, registry.clone()),
             registry: registry.clone(),
             has_large_replies: registry.types().iter().any(|of| of.reply_bytes > PLAIN_BYTES_MAX),
-            long_asks: Default::default(),
+            long_asks: LongAsks::default(),
             shards,
             poison: Poison::default(),
             has_host: false,
@@ -301,11 +302,15 @@ impl Dispatcher {
         }
         // A client's only ask does not wait for the batches of others.
         let long_reply_bytes = long_reply_bytes.filter(|_| sender.is_some_and(|sender| sender.asks > 1));
-        let PendingAsks { asks, later, .. } = &self.pending;
-        if long_reply_bytes.is_some()
-            && !self.long_asks.has_room(|asker| asks.contains(&asker), |asker| later.contains_key(&asker))
-        {
-            return Admitted::Full;
+        if long_reply_bytes.is_some() {
+            let PendingAsks { asks, later, .. } = &self.pending;
+            match self.long_asks.room(|asker| asks.contains(&asker), |asker| later.contains_key(&asker)) {
+                Room::Free => {}
+                Room::Soon => return self.no_room(overflow),
+                Room::Unknown if again => {}
+                // Waiting would block the messages that end the deferred asks.
+                Room::Unknown => return self.refuse(Reason::Overloaded),
+            }
         }
         let asks = is_ask(header);
         // One wide batch can reach the limit, so clients with few asks have a reserve beyond it.

@@ -8,6 +8,7 @@ use ringhold_wire::producer::offset_of;
 use tokio::time::Instant;
 
 use super::Dispatcher;
+use super::long_asks::long_reply_bytes;
 use crate::device::state::producers::{Instance, Verdict};
 
 /// Identifies a client's messages that no earlier connection has carried.
@@ -47,14 +48,15 @@ impl Dispatcher {
             return self.continue_slice(batch, new, now, is_plain);
         }
         self.queues.follow_throttle(&self.link);
+        let asks_max = self.pending_asks_max();
+        let Dispatcher { link, journal, pending, clock, queues, memory, registry, has_large_replies, .. } = self;
         // The slow path bounds the size of replies.
-        let asks_max = if self.has_large_replies { 0 } else { self.pending_asks_max() };
-        let Dispatcher { link, journal, pending, clock, queues, memory, .. } = self;
+        let is_long = |ask: &Header| *has_large_replies && long_reply_bytes(registry, ask).is_some();
         let Some(mut lane) = pending.clients.in_order(new.client, new.connection) else { return batch };
         let mut marks = new.producer.and_then(|instance| pending.records.producers.of(instance));
         let mut rest = batch;
         while let Some((mut header, payload, after)) = split_first(rest)
-            && (header.is(Kind::Tell) || header.is(Kind::Ask) && pending.asks.len() < asks_max)
+            && (header.is(Kind::Tell) || header.is(Kind::Ask) && pending.asks.len() < asks_max && !is_long(&header))
             && is_plain(&header)
         {
             if link.ring_pair_of(header.to().key).is_none_or(|ring| !queues.flow().is_open(ring))

@@ -26,7 +26,7 @@ use records::{Recording, Unrecorded};
 const ANSWERS_MAX: usize = wire::ASKS_MAX as usize;
 /// The maximum size of one client's retained replies. Beyond this size, the oldest reply is dropped. A client that
 /// loses its connection before reading that reply is told that the reply was dropped. Plain replies never reach it. Asks
-/// for packed ones wait while a client is behind with reading, so its unread replies stay below it too.
+/// for packed ones wait while a client is behind with reading, so only a burst of deferred replies can.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 const _: () = assert!(ANSWERS_MAX * ringhold_actor::message::PLAIN_BYTES_MAX <= ANSWER_BYTES_MAX);
 
