@@ -63,7 +63,7 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Resu
     let (session, limit) = caller.cluster.present_session(limit).await?;
     let (found, names) = (session.find(type_name)?.clone(), query.names(&session.names)?);
     let batch = Batch::parse(&session, &found, &text).await?;
-    check_size("replies could take", batch.rows() * found.schema.reply.size())?;
+    check_size("replies could take", batch.rows() * batch.reply_bytes)?;
     let mut answers = Vec::with_capacity(batch.rows());
     if let Some(sender) = idempotency::sender(&request, &session.client, limit)? {
         let keep = |answer| {
@@ -118,6 +118,7 @@ struct Batch {
     /// The concatenated payloads, and where each begins. The last offset is their end.
     payloads: Vec<u8>,
     offsets: Vec<usize>,
+    reply_bytes: usize,
     is_array: bool,
 }
 
@@ -125,8 +126,14 @@ impl Batch {
     /// Reads all messages. The error is about the first that is wrong.
     async fn parse(session: &Session, found: &ActorType, text: &str) -> Result<Batch, Error> {
         let is_array = text.trim_start().starts_with('[');
-        let mut batch =
-            Batch { type_id: found.type_id, keys: Vec::new(), payloads: Vec::new(), offsets: vec![0], is_array };
+        let mut batch = Batch {
+            type_id: found.type_id,
+            keys: Vec::new(),
+            payloads: Vec::new(),
+            offsets: vec![0],
+            reply_bytes: found.schema.reply.size(),
+            is_array,
+        };
         let items: Box<dyn Iterator<Item = Item> + Send + '_> =
             if is_array { Box::new(array(text)?) } else { Box::new(sequence(text)) };
         for (index, (line, item)) in items.enumerate() {
@@ -192,6 +199,10 @@ impl Messages for Batch {
 
     fn to(&self, row: usize) -> (Recipient, usize) {
         (self.keys[row].0.recipient(self.type_id), self.offsets[row + 1] - self.offsets[row])
+    }
+
+    fn reply_bytes(&self) -> usize {
+        self.reply_bytes
     }
 
     fn write(&self, row: usize, payload: &mut [u8]) {

@@ -4,6 +4,7 @@
 //! stderr in either case. `crate::exit` lists the exit codes.
 
 mod actor;
+mod allocator;
 mod args;
 mod backup;
 mod certificate;
@@ -82,7 +83,7 @@ pub fn main_with_samples(registry: Registry) -> ExitCode {
 }
 
 fn main_with(types: BuiltIn) -> ExitCode {
-    tune_allocator();
+    allocator::tune();
     let mut arguments = std::env::args_os().skip(1).map(|text| text.to_string_lossy().into_owned());
     match arguments.next().as_deref() {
         Some(host::ROLE) => return end(node::device_host(arguments, types), Output { json: false }),
@@ -105,28 +106,6 @@ fn main_with(types: BuiltIn) -> ExitCode {
     };
     let output = Output { json: cli.globals.json };
     end(run(cli, types, output), output)
-}
-
-/// Makes the C library return large freed blocks to the system. By default it soon stops doing so, and the buffers of
-/// disk writes then fragment the heap until the node holds several times the memory that it uses.
-///
-/// The limits are just above the buffers of a batch's commit, which would otherwise fault in new pages every time.
-fn tune_allocator() {
-    #[cfg(target_env = "gnu")]
-    // SAFETY: it changes settings of the allocator, and nothing else.
-    unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 2 << 20);
-        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
-    }
-}
-
-/// Returns the free pages of all heaps to the system. The threads of a node that starts again in this process use other heaps.
-fn trim_allocator() {
-    #[cfg(target_env = "gnu")]
-    // SAFETY: it releases only memory that has been freed.
-    unsafe {
-        libc::malloc_trim(0);
-    }
 }
 
 fn end(result: Result<u8, Failure>, output: Output) -> ExitCode {

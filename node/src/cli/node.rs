@@ -214,6 +214,7 @@ enum Ended {
 }
 
 async fn serve(mut run: Run, reporter: Result<Reporter, Error>, output: Output) -> Result<u8, Failure> {
+    tokio::spawn(super::allocator::trim_when_idle());
     let started = match run.start(reporter).await {
         // The lease of the previous process has run out just now.
         Err(Error::Dismissed(why @ Dismissed::GivenUp)) => {
@@ -375,7 +376,8 @@ impl Run {
                        let mut switching = node.switch();
                        tokio::select! {
                            () = &mut switching => {
-        super::trim_allocator();
+        // The threads of a node that starts again in this process use other heaps.
+        super::allocator::trim();
         return Ok(Ended::Switched);
         }
                            name = self.signals.next() => {

@@ -359,7 +359,12 @@ impl Header {
     #[inline(always)]
     #[expect(clippy::len_without_is_empty, reason = "a header is no collection")]
     pub fn len(&self) -> usize {
-        usize::from(self.len) | usize::from(self.kind & !KIND_BITS) << 12
+        // A branch keeps this off the path from one queued message to the next.
+        if self.kind > KIND_BITS {
+            std::hint::cold_path();
+            return usize::from(self.len) | usize::from(self.kind & !KIND_BITS) << 12;
+        }
+        self.len.into()
     }
 
     /// Like [`Header::len`], for a header whose `lap` another thread may access.

@@ -210,13 +210,23 @@ impl Type {
             |fields: &[Field]| fields.iter().all(|field| field.ty.accepts(&bytes[field.offset as usize..]));
         match self {
             Type::Bool => bytes[0] <= 1,
-            Type::Array(item, length) => (0..*length as usize).all(|i| item.accepts(&bytes[i * item.size()..])),
+            Type::Array(item, length) => {
+                item.accepts_any() || (0..*length as usize).all(|i| item.accepts(&bytes[i * item.size()..]))
+            }
             Type::Struct(s) => fields_accept(&s.fields),
             Type::Enum(e) => {
                 let tag = u32::from_le_bytes(bytes[..4].try_into().expect("an enum has a tag of four bytes"));
                 e.variants.get(tag as usize).is_some_and(|variant| fields_accept(&variant.fields))
             }
             _ => true,
+        }
+    }
+
+    fn accepts_any(&self) -> bool {
+        match self {
+            Type::Bool | Type::Enum(_) => false,
+            Type::Array(item, _) => item.accepts_any(),
+            _ => self.fields().iter().all(|field| field.ty.accepts_any()),
         }
     }
 }

@@ -173,7 +173,7 @@ impl Worker {
     /// Runs a message that has a mark in its header, or an unexpected length, or may be packed.
     #[cold]
     #[inline(never)]
-    pub(super) fn run_marked(&mut self, mut slot: NonNull<Slot>, at: NonNull<Header>) {
+    pub(super) fn run_marked(&mut self, mut slot: NonNull<Slot>, mut at: NonNull<Header>) {
         // SAFETY: as for `run_on`.
         let (held, header) = unsafe { (slot.as_mut(), at.as_ref()) };
         let type_index = held.type_index as usize;
@@ -183,16 +183,21 @@ impl Worker {
             return self.not_handled(at, Reason::KeyCollision, None);
         }
         held.handled = header.form().join(held.handled);
-        let of = &self.registry.types()[type_index];
-        // SAFETY: as for `run_on`.
-        let Ok(at) = (unsafe { self.scratch.plain_message(of, at) }) else {
-            return self.not_handled(at, Reason::Malformed, None);
-        };
-        // SAFETY: the scratch keeps the message until the next one runs.
-        if unsafe { at.as_ref() }.len() != of.message_bytes {
-            let Some(asker) = self.forwarded_asker(at) else { return self.not_handled(at, Reason::Malformed, None) };
-            self.outbox.asker = asker;
-            return self.handle_asked(slot, at, RunFlags::ASKED | RunFlags::HANDED_ON);
+        if header.len() != self.hot[type_index].plain as usize {
+            let of = &self.registry.types()[type_index];
+            // SAFETY: as for `run_on`.
+            let Ok(plain) = (unsafe { self.scratch.plain_message(of, at) }) else {
+                return self.not_handled(at, Reason::Malformed, None);
+            };
+            at = plain;
+            // SAFETY: the scratch keeps the message until the next one runs.
+            if unsafe { at.as_ref() }.len() != of.message_bytes {
+                let Some(asker) = self.forwarded_asker(at) else {
+                    return self.not_handled(at, Reason::Malformed, None);
+                };
+                self.outbox.asker = asker;
+                return self.handle_asked(slot, at, RunFlags::ASKED | RunFlags::HANDED_ON);
+            }
         }
         let Some(hops) = header.hops().filter(|_| self.watch.may_trace()) else { return self.handle(slot, at) };
         let (span, to, sent) = (header.span(), header.to(), ringhold_actor::hlc::Hlc(header.hlc));

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::asked::not_handled;
 use super::asks::Ticket;
-use super::many::LIMIT_MAX;
+use super::many::{LIMIT_MAX, window_max};
 use super::traces::said;
 use super::{AskError, Client, Error, Shared, WINDOW};
 
@@ -50,6 +50,12 @@ pub trait Messages: Sync {
     #[doc(hidden)]
     fn codec(&self) -> Option<&Codec> {
         None
+    }
+
+    /// Returns the size of the replies' layout, or zero if it is unknown. Large replies narrow the window of asks.
+    #[doc(hidden)]
+    fn reply_bytes(&self) -> usize {
+        0
     }
 
     /// Returns the name of a message's receiver, for errors.
@@ -182,7 +188,8 @@ impl Window<'_> {
     /// Sends further asks. Returns how many, or `None` if there is no room or nothing to send.
     fn fill(&mut self, messages: &impl Messages, limit: Duration) -> Result<Option<usize>, Error> {
         let (next, is_wide) = (self.answered + self.asks.len(), self.asks.len() >= WINDOW);
-        let room = (WINDOW + if is_wide { self.extra } else { 0 }).saturating_sub(self.asks.len());
+        let window = (WINDOW + if is_wide { self.extra } else { 0 }).min(window_max(messages.reply_bytes()));
+        let room = window.saturating_sub(self.asks.len());
         let deadline = Instant::now() + limit;
         let mut begun = |ticket| self.asks.push_back((ticket, deadline));
         self.shared.push_many(messages, next, room.min(AT_ONCE), None, Some(&mut begun), is_wide)

@@ -157,7 +157,11 @@ impl Client {
 
     async fn broadcast(&self, of: TypeId, payload: &[u8]) -> Result<Sent, Error> {
         if payload.len() > BROADCAST_BYTES_MAX {
-            return Err(Error::TooLarge { len: payload.len(), max: BROADCAST_BYTES_MAX });
+            let (bytes, limit) = (payload.len(), BROADCAST_BYTES_MAX);
+            let text = format!(
+                "the message has {bytes} bytes, and the limit for a broadcast is {limit}: send less, or tell each actor"
+            );
+            return Err(refusal(Code::TooLarge, text));
         }
         let shared = self.shared();
         let full = |outbox: &Outbox| {

@@ -14,10 +14,17 @@ use super::{AskError, Asks, Client, Error, Reply, full_key, typed_name};
 
 /// How many asks a call for many actors keeps in flight: a quarter of a node's limit for one client.
 pub const WINDOW: usize = 4_096;
+/// The size of the layouts of the replies that a call waits for at a time. Further asks would only use up their time in a queue.
+const WINDOW_BYTES: usize = 64 << 20;
 /// The pauses between the polls of [`Client::wait_until`].
 const POLL_BACKOFF: Backoff = Backoff { first: Duration::from_millis(1), longest: Duration::from_millis(100) };
 /// A longer limit counts as this one, which every clock can add.
 pub(super) const LIMIT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
+
+/// Returns the largest window for asks whose replies have a layout of this size.
+pub(super) fn window_max(reply_bytes: usize) -> usize {
+    WINDOW_BYTES.div_ceil(reply_bytes.max(1))
+}
 
 /// Why a call for many actors failed.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use ringhold_actor::actor::{Actor, MessageOf};
 use ringhold_actor::id::{AsKey, FullKey, Key};
+use ringhold_actor::plain::Plain;
 
+use super::many::window_max;
 use super::{AskError, Asked, Client, Error, Reply, Tell, full_key};
 
 /// A stream of tells of one message type, from [`Client::tells`].
@@ -60,7 +62,8 @@ where
 {
     pub(super) fn new(client: Client, messages: I, window: usize) -> Asks<M, I> {
         let deadline = client.shared().options.ask_deadline;
-        Asks { client, messages, window: window.max(1), deadline, next: None, under_way: VecDeque::new() }
+        let window = window.clamp(1, window_max(Reply::<M>::SIZE));
+        Asks { client, messages, window, deadline, next: None, under_way: VecDeque::new() }
     }
 
     /// Gives each ask this deadline, counted from when it is sent, in place of the client's.

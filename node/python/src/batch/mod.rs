@@ -332,6 +332,10 @@ impl Messages for Rows {
         self.codec.as_ref()
     }
 
+    fn reply_bytes(&self) -> usize {
+        self.schema.reply.size()
+    }
+
     fn name(&self, row: usize) -> String {
         let key = match &self.keys {
             Keys::One(key) => key.clone(),

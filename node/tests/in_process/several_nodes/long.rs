@@ -1,6 +1,6 @@
 //! Messages, replies and events far beyond a slot.
 
-use ringhold::client::{Code, Error};
+use ringhold::client::Code;
 use ringhold::{Ring, Text};
 
 use super::*;
@@ -146,7 +146,7 @@ fn long_messages_have_keys_letters_and_a_limit_in_broadcasts() {
         let reused = client.idempotent("once").ask("ada", store(9, 1)).await.unwrap_err();
         assert_eq!(reused.code(), Code::IdempotencyKeyReused);
 
-        // Together they exceed a response, and the limit of the replies that a device owes.
+        // Together they exceed the limit of the replies that a device owes.
         let mut asks = client.asks((0..400).map(|_| ("ada", archive::Message::Read)), 400);
         while let Some((_, reply)) = asks.next().await {
             assert!(reply.unwrap() == holds(4, 1));
@@ -162,7 +162,10 @@ fn long_messages_have_keys_letters_and_a_limit_in_broadcasts() {
         assert_eq!([letters[0].letter.payload.len(), letters[1].letter.payload.len()], [44, 80_032]);
 
         let refused = client.tell_every(store(3, 1)).await.unwrap_err();
-        assert!(matches!(refused, Error::TooLarge { max: 3_036, .. }), "{refused}");
+        assert!(
+            refused.code() == Code::TooLarge && refused.to_string().contains("for a broadcast is 3036"),
+            "{refused}"
+        );
         client.tell_every(store(2, 1)).await.unwrap();
         assert!(client.ask("ada", archive::Message::Read).await.unwrap() == holds(2, 2));
         node.drain().await;
