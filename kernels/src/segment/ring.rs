@@ -15,6 +15,7 @@
 
 use std::ptr::NonNull;
 
+use ringhold_actor::id::ActorId;
 use ringhold_actor::message::{HEADER_BYTES, Header, copy_payload};
 use ringhold_actor::queue::{Queue, parts};
 
@@ -228,6 +229,19 @@ impl<M: Memory> Consumer<M> {
     pub fn ahead<R>(&self, places: u64, f: impl FnOnce(NonNull<Header>) -> R) -> Option<R> {
         let index = self.head + places;
         self.memory.present(index).then(|| self.memory.with(index & (self.memory.capacity() - 1), f))
+    }
+
+    /// Returns the receiver of the message `places` after the next one, if that has arrived.
+    #[inline(always)]
+    pub fn receiver_ahead(&self, places: u64) -> Option<ActorId> {
+        let index = self.head + places;
+        // SAFETY: the slot has a header, which stays there until the message is taken.
+        let receiver = |at: NonNull<Header>| unsafe { at.as_ref() }.to();
+        if self.has(places) {
+            Some(self.memory.with_slot(index & (self.memory.capacity() - 1), receiver))
+        } else {
+            None
+        }
     }
 
     /// Returns whether the next message has yet to arrive.

@@ -524,9 +524,7 @@ impl Worker {
     /// Prefetches the actors of later messages from outside: first the index entry, then the actor.
     #[inline(always)]
     fn fetch_ahead(&self) {
-        // SAFETY: a whole message lies there, which stays where it is until it is taken.
-        let to = |places| self.ingress.ahead(places, |at| unsafe { at.as_ref() }.to());
-        let group = |first| (first..first + FETCHED_TOGETHER).map_while(to);
+        let group = |first| (first..first + FETCHED_TOGETHER).map_while(|places| self.ingress.receiver_ahead(places));
         group(FETCHED_AHEAD).for_each(|id| _ = self.table.guess(id));
         group(FETCHED_AHEAD + FETCHED_TOGETHER).for_each(|id| self.table.expect(id));
     }
