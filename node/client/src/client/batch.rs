@@ -130,8 +130,8 @@ impl Client {
         Ok(())
     }
 
-    /// Asks all of these messages, and passes each row with its answer to `each`, in order, as [`Client::ask_raw`] returns it. [`WINDOW`] asks are in flight, and up to
-    /// 10,240 while answers are quick, so that some run while others are committed.
+    /// Asks all of these messages, and passes each row with its answer to `each`, in order, as [`Client::ask_raw`] returns it. [`WINDOW`]
+    /// asks are in flight, and up to 10,240 while answers are quick, so that some run while others are committed.
     ///
     /// Each ask times out `limit` after it is sent. `each` runs under a lock of the client, so it must not wait or use
     /// the client. Dropping the future abandons the asks in flight and sends no further ones.

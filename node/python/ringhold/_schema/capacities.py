@@ -90,7 +90,7 @@ def fitted(fields: Sequence[t.Type], key: t.Type) -> list[t.Type]:
         cause = f"a message holds only {entries} of these entries: send fewer, or declare shorter text in them"
         return replace(part, size=entries, full=f"OverflowError: {cause}")
 
-    for entries in range(ENTRIES, 0, -1):
+    for entries in range(ENTRIES, 0, -1):  # noqa: B007
         smaller = [_mapped(of, limited) for of in fields]
         if fits(smaller, key):
             return smaller

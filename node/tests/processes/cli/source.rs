@@ -195,7 +195,7 @@ fn the_upgrade_check_finds_timers_for_a_type_without_actors() {
 
 #[test]
 #[ignore = "slow"]
-fn timers_of_a_removed_message_become_durable_letters_even_if_they_have_the_largest_size() {
+fn timers_of_a_removed_message_become_durable_letters_even_if_no_slot_of_a_gpu_holds_them() {
     let source = |version: &str, messages: &str, arms: &str, former: &str| {
         format!(
             "#[ringhold::actor{version}]
@@ -219,8 +219,9 @@ fn timers_of_a_removed_message_become_durable_letters_even_if_they_have_the_larg
     let second = source("(version = 2)", "", "Message::Set => {}", &former);
     let third = source("(version = 3)", ring, arms, "pub mod v2 { pub enum Message { Set } }");
     let folder = scratch();
-    // The node's own queue would evict all but one.
-    let start = |source| Node::start_with(folder.path(), &configure(folder.path(), source, "[dead_letters]\nkept = 1"));
+    // The node's own queue would evict all but one. Only a ring kernel has no room for such a timer with its label.
+    let more = "[dead_letters]\nkept = 1\n[[devices]]\nkind = \"emulated\"\nworkers = 1";
+    let start = |source| Node::start_with(folder.path(), &configure(folder.path(), source, more));
     let letters = |node: &Node| ringhold(node, &["deadletter", "list", "--json"]).ends(0).json();
 
     let node = start(&first);
