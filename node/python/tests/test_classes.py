@@ -246,7 +246,11 @@ def test_a_class_must_match_the_cluster(cluster, load):
             "(self) -> None: pass",
             r"\.py:2: cannot compile this actor: .*MiB",
         ),
-        ("int", "(self) -> Annotated[list[int], 200_000]: return [self.all]", "the limit is 1,000,000"),
+        (
+            "Annotated[list[int], 200_000]",
+            "(self) -> Annotated[list[int], 200_000]: return self.all",
+            "the limit is 1,000,000",
+        ),
         ("int", "(self, all: Annotated[list[int], 200_000]) -> None: pass", r"\.py:2: cannot compile this actor"),
     ],
 )
