@@ -296,7 +296,14 @@ impl Control {
         let limit = replicas::lost_after(self.0.timing.lease);
         let silent = |node: &NodeNumber| heard.get(&u64::from(*node)).copied().unwrap_or(led) > limit;
         let lost = state.nodes.keys().copied().filter(silent).collect();
+        // A new leader has not heard from any node yet.
+        let is_heard = |node| node == self.number() || heard.get(&node).is_some_and(|ago| *ago <= self.0.timing.lease);
         for (device, replicas) in replicas::choose(&state, &lost) {
+            if replicas::is_premature(&state.devices[&device], &replicas, |node| {
+                !is_heard(node.into()) && !silent(&node)
+            }) {
+                continue;
+            }
             let command = Command::Replicate { device, replicas };
             if let Err(refused) = self.propose(command, self.0.timing.change).await? {
                 tracing::debug!("the replicas stay as they are: {refused}");

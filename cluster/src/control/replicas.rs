@@ -38,6 +38,14 @@ pub fn choose(state: &State, lost: &BTreeSet<NodeNumber>) -> Vec<(DeviceNumber, 
         .collect()
 }
 
+/// Returns whether a new replica set drops an in-sync replica in favour of ones whose nodes are all in doubt: silent, but not yet for
+/// long enough to be lost. Such a change must wait, because the dropped replica may be the last one that can take the device over.
+pub(super) fn is_premature(device: &Device, wanted: &[NodeNumber], is_in_doubt: impl Fn(NodeNumber) -> bool) -> bool {
+    let in_sync = device.replicas.iter().copied().filter(|node| device.in_sync.contains(node));
+    let (kept, dropped): (Vec<_>, Vec<_>) = in_sync.partition(|node| wanted.contains(node));
+    !dropped.is_empty() && !kept.is_empty() && kept.into_iter().all(is_in_doubt)
+}
+
 /// The number of replicas planned for each node.
 type Load = BTreeMap<NodeNumber, usize>;
 
@@ -304,6 +312,19 @@ mod tests {
         agree(&mut state);
         assert_eq!(state.devices[&0].replicas, [3]);
         assert!(state.devices[&0].in_sync.iter().eq(&[1, 3]));
+    }
+
+    #[test]
+    fn a_replica_stays_while_the_node_of_its_replacement_is_in_doubt() {
+        let mut state = cluster(&["", "", ""]);
+        state.apply(Command::Replicate { device: 0, replicas: vec![2, 3] }).unwrap();
+        enter(&mut state, 3);
+        assert!(!is_premature(&state.devices[&0], &[3], |_| true), "the dropped replica is behind");
+        enter(&mut state, 2);
+        let device = &state.devices[&0];
+        assert!(is_premature(device, &[3], |node| node == 3));
+        assert!(!is_premature(device, &[3], |node| node == 2));
+        assert!(!is_premature(device, &[], |_| true), "the device is to have no replica");
     }
 
     #[test]
