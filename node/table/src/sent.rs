@@ -1,7 +1,7 @@
 //! Rows on their way from a node to a client.
 //!
 //! A row that is mostly unused capacity travels [packed](ringhold_actor::schema::packed): a `u32` with the size of the rest, the row's key
-//! and counters, and then its packed values. Those of a whole row are the state as it is stored. Other rows travel as they are.
+//! and counters, and then its packed values. For a whole row, these values are the stored state. Other rows are not packed.
 
 use std::sync::Arc;
 

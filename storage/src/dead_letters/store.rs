@@ -62,8 +62,8 @@ struct State {
     closing: bool,
 }
 
-/// A letter's key is its number, big-endian. That of each further piece has one more byte, which counts from 1. Everything else is under
-/// these keys, which are longer.
+/// A letter's key is its number, big-endian. The key of each further piece has one more byte, which counts from 1. Everything else is
+/// under these keys, which are longer.
 const POSITION_KEY: &[u8] = b"queue position";
 const TOTALS_KEY: &[u8] = b"queue totals";
 /// sled's default, which existing queues have.

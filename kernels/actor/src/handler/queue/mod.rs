@@ -4,7 +4,7 @@
 //! is reused at once, so that a short queue stays in the first-level cache. Because nothing moves, a handler reads its message in
 //! place while it pushes new ones behind it.
 //!
-//! A *long* message exceeds a chunk, and gets an allocation of its own in place of one.
+//! A *long* message exceeds a chunk, and gets a dedicated allocation instead.
 //!
 //! A worker uses it for its run queue and for its spill lists, where messages without a credit wait in order.
 //!
