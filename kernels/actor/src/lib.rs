@@ -30,7 +30,7 @@ pub use value::{collections, decimal, plain, text, time, uuid};
 
 // For device runtimes and generated code.
 #[doc(hidden)]
-pub use handler::{arith, outbox, queue, untyped};
+pub use handler::{arith, heap, outbox, queue, untyped};
 #[doc(hidden)]
 pub use value::stack;
 

@@ -15,13 +15,14 @@ use crate::cause::Causes;
 use crate::event;
 use crate::former::Version;
 use crate::handler::random::Dice;
+use crate::heap::Excess;
 use crate::id::{ActorId, TypeId, claim_key, fnv1a, reserved};
 use crate::message::{Header, PLAIN_BYTES_MAX, VALUE_BYTES_MAX, slot_bytes_for};
 use crate::outbox::{Outbox, RunFlags};
 use crate::plain::Plain;
 use crate::schema::Schema;
 use crate::schema::lineage::Lineage;
-use crate::schema::packed::payload::Codec;
+use crate::schema::packed::payload::{self, Codec};
 use crate::schema::packed::{PLAIN_STATE_BYTES_MAX, Packing, Stored};
 use crate::tenant::Tenant;
 use crate::timer;
@@ -92,6 +93,19 @@ pub struct ActorType {
     /// Whether a state in memory has its fields at the offsets of the schema.
     #[doc(hidden)]
     pub has_c_layout: bool,
+    /// Set if the handler uses texts or collections that grow.
+    #[doc(hidden)]
+    pub heap: Option<HeapUse>,
+}
+
+/// Describes a handler that uses the [heap](crate::heap).
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct HeapUse {
+    /// The line that is reported for a state that has grown too large.
+    pub handler_line: u32,
+    /// Such a type has no device code, which identifies the code of other types.
+    pub code_hash: u64,
 }
 
 /// Returns the waiting askers in the fields of an encoded message or state.
@@ -105,8 +119,8 @@ pub type HasTimer = Arc<dyn Fn(&[u8]) -> bool + Send + Sync + UnwindSafe + RefUn
 /// Runs one message over the state at the pointer; on a fault the state is as before. `number` counts the actor's messages from 1.
 ///
 /// # Safety
-/// `state` is an aligned, valid state of the type, in `state_bytes` that nothing else refers to. A payload of the type's message size follows
-/// `message`, and neither header nor payload changes during the call.
+/// `state` is an aligned, valid state of the type, in `state_bytes` that nothing else refers to. A payload follows
+/// `message`, which has the type's message size unless that layout grows, and neither header nor payload changes during the call.
 #[doc(hidden)]
 pub type Run = unsafe extern "C-unwind" fn(
     state: *mut u8,
@@ -145,6 +159,16 @@ impl RunResult {
     /// Returns the result of a run that ended in this fault.
     pub fn fault(fault: Fault) -> RunResult {
         RunResult((fault.line as u64) << 8 | fault.kind as u64)
+    }
+
+    /// Returns the result of a run that has exceeded a limit of its heap. The line is still to be added.
+    pub fn excess(excess: Excess) -> RunResult {
+        RunResult::DONE.with_check(excess as u8)
+    }
+
+    /// Returns the limit and the line, if the run has exceeded a limit of its heap.
+    pub fn as_excess(self) -> Option<(Excess, u32)> {
+        Excess::from_check(self.check()).filter(|_| self.0 & 7 == 0).map(|excess| (excess, (self.0 >> 8) as u32))
     }
 
     /// Adds the [number](crate::cause::Site::check) of the check that has failed.
@@ -204,6 +228,7 @@ impl ActorType {
             messages: Arc::new(Codec::of(&schema.message)),
             replies: Arc::new(Codec::of(&schema.reply)),
             has_c_layout: A::State::IS_ZEROED,
+            heap: None,
             schema,
         }
     }
@@ -211,14 +236,15 @@ impl ActorType {
     /// Hashes the handler's code, including its constants and line numbers. Only hashes of the same release of Ringhold
     /// are comparable.
     pub fn code_hash(&self) -> u64 {
-        fnv1a([self.cuda_types, self.cuda_functions].concat().as_bytes())
+        self.heap.map_or_else(|| fnv1a([self.cuda_types, self.cuda_functions].concat().as_bytes()), |of| of.code_hash)
     }
 
     /// Returns the waiting askers of an encoded message: those in its fields, and that of a forwarded ask.
     #[doc(hidden)]
     pub fn askers_of(&self, payload: &[u8]) -> (Vec<ActorId>, Option<ActorId>) {
         let message = self.messages.unpack(payload).unwrap_or_default();
-        let Some(trailer) = message.get(self.message_bytes..) else { return (Vec::new(), None) };
+        let trailer = payload::trailer(payload, self.message_bytes).filter(|_| message.len() >= self.message_bytes);
+        let Some(trailer) = trailer else { return (Vec::new(), None) };
         ((self.askers_in)(&message), trailer.try_into().ok().map(asker::decode_trailer))
     }
 
@@ -371,23 +397,10 @@ pub enum Error {
     StateTooLarge { name: String, bytes: usize },
 }
 
-/// An actor type whose messages or events are too large, so that none of them could be delivered.
+/// An actor type whose values are too large for a device.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the {what} of actor type `{name}` take {bytes} bytes, and the limit{place} is {room}: make the largest variant smaller{remedy}"
-)]
-pub struct TooLarge {
-    /// The type's name.
-    pub name: String,
-    /// Either `messages` or `events`.
-    pub what: &'static str,
-    /// The size of each of them.
-    pub bytes: usize,
-    /// The largest payload.
-    pub room: usize,
-    place: &'static str,
-    remedy: &'static str,
-}
+#[error("{0}")]
+pub struct TooLarge(String);
 
 /// The maximum size of an actor's state.
 pub const STATE_BYTES_MAX: usize = 16 << 20;
@@ -576,13 +589,26 @@ impl Registry {
         self.check_sizes(sizes, VALUE_BYTES_MAX, ("", ""))
     }
 
-    /// Checks that a ring kernel's slots with `room` for a payload hold every message and event. The error names the largest.
+    /// Checks that a ring kernel's slots with `room` for a payload hold every message and event, and that no value grows.
     pub fn check_slots(&self, room: usize) -> Result<(), TooLarge> {
+        if let Some(of) = self.growing() {
+            return Err(TooLarge(format!(
+                "actor type `{}` uses a `String`, `List`, `Dict` or `Set` without a capacity, which a GPU cannot run: use `Text`, \
+                 `Ring`, `Map` and `Set` with capacities, or give the node only CPU devices",
+                of.schema.name
+            )));
+        }
         self.check_sizes(
             |of| [of.message_bytes, of.event_bytes.unwrap_or(0)],
             room,
             (" on a GPU", ", or give the node only CPU devices"),
         )
+    }
+
+    /// Returns the first type that uses a value that grows.
+    #[doc(hidden)]
+    pub fn growing(&self) -> Option<&ActorType> {
+        self.types.iter().find(|of| of.heap.is_some())
     }
 
     fn check_sizes(
@@ -596,9 +622,11 @@ impl Registry {
             .iter()
             .flat_map(|of| ["messages", "events"].into_iter().zip(sizes(of)).map(move |size| (of, size)));
         match all.min_by_key(|(_, (_, bytes))| Reverse(*bytes)) {
-            Some((of, (what, bytes))) if bytes > room => {
-                Err(TooLarge { name: of.schema.name.clone(), what, bytes, room, place, remedy })
-            }
+            Some((of, (what, bytes))) if bytes > room => Err(TooLarge(format!(
+                "the {what} of actor type `{}` take {bytes} bytes, and the limit{place} is {room}: make the largest variant \
+                     smaller{remedy}",
+                of.schema.name
+            ))),
             _ => Ok(()),
         }
     }

@@ -15,7 +15,7 @@ pub fn actor(attribute: TokenStream, item: TokenStream) -> TokenStream {
 
 /// Expands `#[ringhold::shared]` on the module `item`.
 pub fn shared(item: TokenStream) -> TokenStream {
-    match front::compile_shared(item.clone()) {
+    match with_capacities(front::compile_shared(item.clone())) {
         Ok(module) => native::emit_shared(&module, &item),
         Err(refusal) => report(&item, refusal, |outline| native::emit_shared(outline, &item)),
     }
@@ -35,9 +35,20 @@ fn continue_actor(attribute: TokenStream, item: TokenStream, known: TokenStream,
     if !wanted.is_empty() {
         return shared::ask(&attribute, &item, &known, wanted);
     }
-    match front::compile(attribute, item.clone(), shared::used(known), Arithmetic::Strict) {
+    match with_capacities(front::compile(attribute, item.clone(), shared::used(known), Arithmetic::Strict)) {
         Ok(module) => native::emit(&module),
         Err(refusal) => report(&item, refusal, native::emit),
+    }
+}
+
+/// Refuses a module with a type that grows.
+fn with_capacities(compiled: Result<ir::Module, Refusal>) -> Result<ir::Module, Refusal> {
+    let grows_at =
+        |module: &ir::Module| module.grows_at.or(module.formers.iter().find_map(|former| former.module.grows_at));
+    let rule = "a type without a capacity needs a source file: write `Text<32>`, `Ring<u32, 16>`, `Map<u64, u32, 16>` or `Set<u64, 16>`";
+    match compiled {
+        Ok(module) => grows_at(&module).map_or(Ok(module), |at| Err((syn::Error::new(at, rule), None))),
+        Err((errors, outline)) => Err((errors, outline.filter(|outline| grows_at(outline).is_none()))),
     }
 }
 

@@ -52,6 +52,8 @@ pub struct Module {
     pub origins: Vec<(u32, u32)>,
     /// In a translated source file: causes of faults, each with its name in the original language.
     pub renamed_causes: Vec<(String, String)>,
+    /// The first use of a type that [grows](BuiltinType::grows). Only `ringhold-source` can compile a module that has one.
+    pub grows_at: Option<Span>,
 }
 
 impl Module {
@@ -141,7 +143,7 @@ pub struct Field {
     pub vis: syn::Visibility,
     pub docs: Vec<syn::Attribute>,
     pub ty: Ty,
-    /// The encoded value of `#[default(..)]`, without the zeros at its end.
+    /// The encoded value of `#[default(..)]`, without the zeros at its end. A value that grows keeps them, and has its tail.
     pub default: Option<Vec<u8>>,
 }
 
@@ -192,6 +194,22 @@ pub enum BuiltinType {
     Date,
     /// A decimal number: the fields `low` and `high`, each a `u64`.
     Decimal,
+    /// Text of any length, in the column `bytes`.
+    String,
+    /// Any number of items, in the column `items`.
+    List,
+    /// Any number of entries, in the columns `keys` and `values`.
+    Dict,
+    /// Any number of different items, in the column `keys`.
+    GrowingSet,
+}
+
+impl BuiltinType {
+    /// Returns whether a value is the handle of a buffer in the heap. Its fields are an array of length zero for each column of that
+    /// buffer, and then `at`, `len` and `room`, as in `kernels/actor/src/schema/growing.rs`.
+    pub fn grows(self) -> bool {
+        matches!(self, BuiltinType::String | BuiltinType::List | BuiltinType::Dict | BuiltinType::GrowingSet)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -601,7 +619,8 @@ pub struct Place {
 pub enum Projection {
     /// Field `index` of struct `id`.
     Field { id: usize, index: usize },
-    /// An index of any integer type; negative or past the end is a fault at `span`, unless it is known to be `inside`.
+    /// An index of any integer type; negative or past the end is a fault at `span`, unless it is known to be `inside`. With a
+    /// `length` of zero, it selects a slot in the column of a buffer.
     Index { index: Expr, length: u32, span: Span, inside: bool },
 }
 
@@ -687,6 +706,7 @@ pub enum Builtin {
     Clamp,
     /// (bool) -> (): false is a fault. The number is an index into [`Module::checks`].
     Check(usize),
+    Heap(HeapOp),
     // Floats.
     FloatAbs,
     Sqrt,
@@ -704,6 +724,37 @@ pub enum Builtin {
     ToBits,
     /// `f32::from_bits(x)`, `f64::from_bits(x)`: the argument is u32 or u64, the result is the expression's type.
     FromBits,
+}
+
+/// Operations on the types that [grow](BuiltinType::grows). Positions and slots are `u32`s, and all other arguments are references.
+/// A text is a `String`, a `Text` or a `Uuid`. A search returns `u32::MAX` if it finds nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HeapOp {
+    /// (value) -> value: the place that the value is read from gives up its buffers, and is overwritten or not used again.
+    Move,
+    /// (list, position): makes room for an item, which must be written next.
+    Insert,
+    /// (dict or set, key): appends a key that is missing. A dict's value must be written next.
+    Add,
+    /// (collection, slot)
+    Remove,
+    /// (dict or set, key) -> slot
+    Find,
+    /// (dict or set, position) -> slot
+    SlotAt,
+    /// (string, text)
+    Append,
+    /// (text, text) -> i32: -1, 0 or 1.
+    Compare,
+    /// (text, text) -> position
+    Search,
+}
+
+impl HeapOp {
+    /// Returns whether it allocates.
+    pub fn can_fault(self) -> bool {
+        matches!(self, HeapOp::Insert | HeapOp::Add | HeapOp::Append)
+    }
 }
 
 pub struct Arm {

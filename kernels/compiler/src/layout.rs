@@ -82,6 +82,16 @@ pub fn has_references(module: &impl Types, ty: &Ty) -> bool {
     holds(module, ty, &|ty| matches!(ty, Ty::Ref(..)))
 }
 
+/// Returns which of the types that grow this is.
+pub fn growing(module: &impl Types, ty: &Ty) -> Option<BuiltinType> {
+    if let Ty::Struct(id) = ty { module.structure(*id).made.filter(|made| made.grows()) } else { None }
+}
+
+/// Returns whether it is or holds a type that grows.
+pub fn grows(module: &impl Types, ty: &Ty) -> bool {
+    holds(module, ty, &|ty| growing(module, ty).is_some())
+}
+
 /// Returns how many askers and timers a value can hold at a time.
 pub fn askers_max(module: &Module, ty: &Ty) -> u64 {
     let of = |fields: &[Field]| fields.iter().map(|field| askers_max(module, &field.ty)).sum();

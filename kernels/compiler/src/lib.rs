@@ -35,6 +35,8 @@ pub mod expand;
 #[doc(hidden)]
 pub mod faults;
 pub mod front;
+#[doc(hidden)]
+pub mod heap;
 #[allow(missing_docs, reason = "most nodes are named after the Rust syntax that they stand for")]
 pub mod ir;
 #[doc(hidden)]

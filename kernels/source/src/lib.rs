@@ -1,7 +1,8 @@
 //! Checks a source file of actors and compiles it to machine code, without a Rust compiler.
 //!
 //! The macro's front end, [`ringhold_compiler::front`], checks one module and leaves some rules to rustc. This crate adds those
-//! rules. It is conservative: it may refuse a valid program, but a file that passes also compiles with the macro.
+//! rules. It is conservative: it may refuse a valid program, but a file that passes also compiles with the macro, unless it has
+//! types that grow.
 //!
 //! | rule | module |
 //! |---|---|
@@ -87,7 +88,7 @@ pub fn check(text: &str) -> Result<Vec<Declared>, Refusal> {
 pub fn compile(text: &str) -> Result<(Vec<Declared>, Program), Refusal> {
     on_large_stack(|| {
         let (file, declared, mut problems) = checked(text)?;
-        let program = machine::compile(&file.actors, &declared, machine::Processor::This, &mut problems);
+        let program = machine::compile(&file, &declared, machine::Processor::This, &mut problems);
         problems.take()?;
         Ok((declared, program.expect("there was no problem")))
     })

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use ringhold_actor::cause::Causes;
 use ringhold_actor::id::TypeId;
-use ringhold_actor::registry::{self, ActorType, HasTimer, Load, Registry, Run, Store};
+use ringhold_actor::registry::{self, ActorType, HasTimer, HeapUse, Load, Registry, Run, Store};
 use ringhold_actor::schema::Schema;
 use ringhold_actor::schema::packed::Packing;
 use ringhold_actor::schema::packed::payload::Codec;
@@ -47,6 +47,7 @@ pub(crate) struct CompiledType {
     pub cuda_functions: String,
     pub log_lines: Vec<String>,
     pub causes: Causes,
+    pub heap: Option<HeapUse>,
     /// The offsets of `run`, `store` and `load` in the image.
     pub entries: [usize; 3],
 }
@@ -139,6 +140,7 @@ impl CompiledType {
             messages: Arc::new(Codec::of(&schema.message)),
             replies: Arc::new(Codec::of(&schema.reply)),
             has_c_layout: true,
+            heap: self.heap,
             schema,
         }
     }

@@ -50,7 +50,9 @@ pub fn describe(module: &Module, ty: &Ty) -> Type {
         Ty::Array(item, length) => Type::Array(Box::new(describe(module, item)), *length),
         Ty::Struct(id) => structure(module, *id),
         Ty::Enum(id) => enumeration(module, *id),
-        Ty::Never | Ty::Ref(..) | Ty::ForeignMessage(_) => unreachable!("no field has this type"),
+        // Only the types of locals have one.
+        Ty::Ref(..) => Type::U64,
+        Ty::Never | Ty::ForeignMessage(_) => unreachable!("no field has this type"),
     }
 }
 
@@ -120,6 +122,12 @@ pub fn name(module: &Module, ty: &Ty, rename: &dyn Fn(&Ty) -> Option<String>) ->
             }
             ir::Struct { made: Some(BuiltinType::Set(capacity)), fields, .. } => {
                 format!("Set<{}, {capacity}>", item(&fields[1]))
+            }
+            ir::Struct { made: Some(BuiltinType::String), .. } => "String".into(),
+            ir::Struct { made: Some(BuiltinType::List), fields, .. } => format!("List<{}>", item(&fields[0])),
+            ir::Struct { made: Some(BuiltinType::GrowingSet), fields, .. } => format!("Set<{}>", item(&fields[0])),
+            ir::Struct { made: Some(BuiltinType::Dict), fields, .. } => {
+                format!("Dict<{}, {}>", item(&fields[0]), item(&fields[1]))
             }
             ir::Struct { made: Some(BuiltinType::Tuple), fields, .. } => {
                 format!("({})", fields.iter().map(|field| of(&field.ty)).collect::<Vec<_>>().join(", "))

@@ -5,8 +5,8 @@
 
 use proc_macro2::Span;
 use ringhold_compiler::ir::{
-    Argument, BinOp, Block, Expr, ExprKind, Field, Function, Local, Module, Pass, Pattern, Place, Projection,
-    Statement, Ty, UnOp,
+    Argument, BinOp, Block, Builtin, BuiltinType, Expr, ExprKind, Field, Function, HeapOp, Int, Local, Module, Pass,
+    Pattern, Place, Projection, Statement, Ty, UnOp,
 };
 use ringhold_compiler::layout;
 use ringhold_compiler::walk::Part;
@@ -147,7 +147,8 @@ impl Typing<'_> {
                 [&left.ty, &right.ty, ty].iter().all(|ty| **ty == Ty::Bool)
             }
             Kind::Cast(value) => is_number(ty) && (is_number(&value.ty) || matches!(value.ty, Ty::Bool | Ty::Enum(_))),
-            Kind::Builtin(ringhold_compiler::ir::Builtin::Check(_), arguments) => fits(&arguments[0].ty, &Ty::Bool),
+            Kind::Builtin(Builtin::Check(_), arguments) => fits(&arguments[0].ty, &Ty::Bool),
+            Kind::Builtin(Builtin::Heap(op), arguments) => self.heap_operation(*op, arguments, ty),
             Kind::Builtin(_, arguments) => arguments.iter().all(|argument| is_number(&argument.ty)),
             Kind::Call { function, arguments } => {
                 let callee = &module.functions[*function];
@@ -198,6 +199,28 @@ impl Typing<'_> {
             | Kind::IsWaiting(_)
             | Kind::IdKey(_)
             | Kind::IdType(_) => true,
+        }
+    }
+
+    fn heap_operation(&self, op: HeapOp, arguments: &[Expr], result: &Ty) -> bool {
+        use BuiltinType::{Dict, GrowingSet, List, String, Text, Uuid};
+        let [first, second] = arguments else { return op == HeapOp::Move && arguments[0].ty == *result };
+        let target = |reference: &Expr| match &reference.ty {
+            Ty::Ref(to, _) if let Ty::Struct(id) = **to => {
+                self.module.structs[id].made.zip(self.module.structs[id].fields.first())
+            }
+            _ => None,
+        };
+        let is_text = |text: &Expr| matches!(target(text), Some((String | Text(_) | Uuid, _)));
+        match (op, target(first)) {
+            (HeapOp::Insert, Some((List, _)))
+            | (HeapOp::Remove, Some((List | Dict | GrowingSet, _)))
+            | (HeapOp::SlotAt, Some((Dict | GrowingSet, _))) => second.ty == Ty::Int(Int::U32),
+            (HeapOp::Add | HeapOp::Find, Some((Dict | GrowingSet, keys))) => {
+                matches!((&keys.ty, &second.ty), (Ty::Array(key, _), Ty::Ref(given, _)) if key == given)
+            }
+            (HeapOp::Append | HeapOp::Compare | HeapOp::Search, Some((String, _))) => is_text(second),
+            _ => false,
         }
     }
 

@@ -1,6 +1,5 @@
 //! Actors whose states rest packed: they behave like plain ones, cost what they hold, and grow only within their limits.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,7 +8,8 @@ use ringhold_actor::registry::Registry;
 use ringhold_actor::rt::{Actor, MessageOf};
 use ringhold_actor::tenant::Tenant;
 
-use super::world::{Device, Engine, start_timeout};
+use super::shop::Shop;
+use super::world::Engine;
 use super::*;
 
 #[ringhold::actor(key = Text<12>)]
@@ -95,54 +95,16 @@ pub mod basket {
     }
 }
 
-/// The handled count, the faults and the plain state of each actor.
-type Actors = BTreeMap<(u32, u64), (u64, u32, Vec<u8>)>;
-
-/// A device with one worker. The test plays the node's role.
-struct Shop {
-    device: Device,
-    registry: Arc<Registry>,
-    tenant: Tenant,
-    epoch: u64,
-    output: Vec<(Header, Vec<u8>)>,
-}
-
 impl Shop {
     fn start(engine: Engine, records: &[u8]) -> Shop {
         let mut registry = Registry::new();
         registry.register::<cart::Actor>().unwrap().register::<basket::Actor>().unwrap();
         assert_eq!(registry.types().iter().map(|of| of.has_c_layout).collect::<Vec<_>>(), [true, false]);
-        let registry = Arc::new(registry);
-        let mut device = Device::new(&registry, engine);
-        device.link.begin_restored_term(0);
-        device.start(&registry);
-        let mut shop = Shop { device, registry, tenant: Tenant::DEFAULT, epoch: 0, output: Vec::new() };
-        let mut down = records.to_vec();
-        checkpoint::push_cut(&mut down, &checkpoint::Cut::default());
-        shop.run_until(|shop| {
-            let sent = shop.device.link.send_down(0, &down);
-            down.drain(..sent);
-            shop.device.link.is_running()
-        });
-        shop
+        Shop::with(Arc::new(registry), engine, records)
     }
 
     fn on_cpu() -> Shop {
         Shop::start(Engine::Cpu { workers: 1 }, &[])
-    }
-
-    fn run_until(&mut self, mut is_done: impl FnMut(&mut Shop) -> bool) {
-        let is_in_time = start_timeout();
-        while !is_done(self) {
-            assert!(is_in_time(), "{:#?}", self.device.link.read());
-            let now_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64;
-            self.device.step(&mut Random(1), now_us);
-            self.device.link.drain(100, |header, payload| self.output.push((*header, payload.to_vec())));
-        }
-    }
-
-    fn settle(&mut self) {
-        self.run_until(|shop| shop.device.link.is_quiet() && shop.device.link.read()[0].timers == 0);
     }
 
     fn send<M: MessageOf>(&mut self, kind: Kind, key: u64, message: M) {
@@ -152,9 +114,7 @@ impl Shop {
         if kind != Kind::Every {
             FullKey::write(&key, &self.registry.get(M::Actor::TYPE).unwrap().schema.message, &mut payload);
         }
-        let to = ActorId::new(M::Actor::TYPE.of_tenant(self.tenant), key.key);
-        let header = Header::new(kind, to, ActorId::new(Default::default(), Key(9)), payload.len(), Hlc(0));
-        self.run_until(|shop| shop.device.link.push(&header, &payload).is_ok());
+        self.push(kind, ActorId::new(M::Actor::TYPE, key.key), &payload);
     }
 
     fn ask<M: MessageOf>(&mut self, key: u64, message: M) -> Result<<M::Actor as Actor>::Reply, Reason> {
@@ -169,45 +129,10 @@ impl Shop {
         self.ask(key, cart::Message::Add { lines, by: 1 }).map(|cart::Reply::Has { lines, .. }| lines)
     }
 
-    /// Returns the records of all actors.
-    fn cut(&mut self) -> Vec<u8> {
-        self.settle();
-        self.epoch += 1;
-        self.device.link.ask_cut(self.epoch, true);
-        let mut records = Vec::new();
-        self.run_until(|shop| shop.device.link.collect_cut(0, shop.epoch, &mut records, usize::MAX));
-        records.truncate(records.len() - checkpoint::CUT_BYTES);
-        records
-    }
-
-    fn actors(&mut self) -> Actors {
-        let records = self.cut();
-        let actors = checkpoint::records(&records).map(|record| {
-            let Ok(Record::Actor { id, handled, faults, state }) = record else { panic!("{record:?}") };
-            assert_eq!(matches!(state, Stored::Packed(_)), matches!(self.device.engine, Engine::Cpu { .. }));
-            let plain = self.registry.get(id.type_id).unwrap().packing.plain(state, &mut Vec::new()).unwrap().to_vec();
-            ((id.type_id.0, id.key.0), (handled, faults, plain))
-        });
-        actors.collect()
-    }
-
     fn cart(&mut self, key: u64) -> Option<cart::State> {
         let key = cart::Actor::KEY.parse(&key.to_string()).unwrap().key;
         let (.., state) = self.actors().remove(&(cart::Actor::TYPE.of_tenant(self.tenant).0, key.0))?;
         cart::State::from_bytes(&state)
-    }
-
-    /// Returns the memory that the worker holds for actors, and the part that is in use.
-    fn memory(&mut self) -> (u64, u64) {
-        for _ in 0..200 {
-            self.device.step_worker(0, 0);
-        }
-        let reading = &self.device.link.read()[0];
-        (reading.table_bytes, reading.table_bytes - reading.free_bytes)
-    }
-
-    fn charged_bytes(&self) -> u64 {
-        self.device.segment.block_bytes(0).iter().map(|bytes| bytes.load(Relaxed)).sum()
     }
 }
 

@@ -7,7 +7,7 @@ import { actorLink, address, keyHint, withKeyKind } from "./keys.js";
 import { live, refusal, tablePauseMs } from "./live.js";
 import { ofTenant, session } from "./main.js";
 import { followType, followTypes } from "./schemas.js";
-import { partOf } from "./types.js";
+import { hasGrowingCollection, partOf } from "./types.js";
 import { shortValue } from "./values.js";
 
 /** @typedef {import("./schemas.js").Schema} Schema */
@@ -123,7 +123,9 @@ function pathOf(name) {
  */
 function fieldsOf({ state }) {
   const { size = 0, fields = [] } = typeof state !== "string" && "Struct" in state ? state.Struct : {};
-  const isLarge = fields.map(({ offset }, i) => (fields[i + 1]?.offset ?? size) - offset > FIELD_BYTES_MAX);
+  const isLarge = fields.map(
+    ({ offset, ty }, i) => (fields[i + 1]?.offset ?? size) - offset > FIELD_BYTES_MAX || hasGrowingCollection(ty),
+  );
   return { small: fields.filter((_, i) => !isLarge[i]), large: fields.filter((_, i) => isLarge[i]) };
 }
 

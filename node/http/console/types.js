@@ -34,7 +34,31 @@ export function shapeOf(type) {
   if (name.startsWith("(")) return "Tuple";
   // No user-defined struct has a field with this name.
   if (fields[0]?.name === "0" && /^(Timestamp|Duration|Date|Decimal)$/.test(name)) return name;
+  if (name === "String" && grows(type)) return "Text";
+  if (name.startsWith("List<")) return "Ring";
+  if (name.startsWith("Dict<")) return "Map";
   return /^(Text|Uuid|Ring|Map|Set)</.exec(name)?.[1] ?? "Struct";
+}
+
+/**
+ * Returns whether a type is a text or a collection without a capacity. Its first field is then an empty array.
+ * @param {Type} type
+ */
+function grows(type) {
+  const first = fieldsOf(type)[0]?.ty ?? "";
+  return typeof first !== "string" && "Array" in first && first.Array[1] === 0;
+}
+
+/**
+ * Returns whether a type is or contains a collection without a capacity.
+ * @param {Type} type
+ * @returns {boolean}
+ */
+export function hasGrowingCollection(type) {
+  if (grows(type)) return shapeOf(type) !== "Text";
+  if (typeof type !== "string" && "Array" in type) return hasGrowingCollection(type.Array[0]);
+  const fields = [...fieldsOf(type), ...variantsOf(type).flatMap(({ fields }) => fields)];
+  return fields.some(({ ty }) => hasGrowingCollection(ty));
 }
 
 /**
@@ -126,6 +150,7 @@ export function partOf(type, name) {
 export function typeName(type, language) {
   if (language !== "python") return rustName(type);
   const shape = shapeOf(type);
+  if (grows(type)) return pythonName(type);
   if (shape === "Text") return `str, up to ${itemsOf(type).capacity} bytes`;
   if (shape === "Array") return `${pythonName(type)}, ${itemsOf(type).capacity} items`;
   if (["Ring", "Map", "Set"].includes(shape)) return `${pythonName(type)}, up to ${itemsOf(type).capacity} items`;

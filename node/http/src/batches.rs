@@ -2,9 +2,10 @@
 
 use ringhold_actor::id::{FullKey, Key, Recipient, TypeId};
 use ringhold_actor::json::parse;
-use ringhold_actor::message::Kind as MessageKind;
+use ringhold_actor::message::{Kind as MessageKind, Reason};
+use ringhold_actor::schema::Type;
 use ringhold_client::client::dynamic::{Session, key_from_json};
-use ringhold_client::client::{BatchError, Code, Messages};
+use ringhold_client::client::{AskError, BatchError, Code, Messages};
 use ringhold_wire::wire::ActorType;
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Value, json};
@@ -63,16 +64,29 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Resu
     let (session, limit) = caller.cluster.present_session(limit).await?;
     let (found, names) = (session.find(type_name)?.clone(), query.names(&session.names)?);
     let batch = Batch::parse(&session, &found, &text).await?;
-    check_size("replies could take", batch.rows() * batch.reply_bytes)?;
+    check_size("replies could take", batch.rows() * batch.reply.size())?;
     let mut answers = Vec::with_capacity(batch.rows());
+    let mut kept_bytes = 0;
+    // The size of replies that grow is not known beforehand.
+    let mut push = |answer: Result<Vec<u8>, AskError>| {
+        kept_bytes += answer.as_ref().map_or(0, Vec::len);
+        answers.push(answer.and_then(|reply| match kept_bytes <= BINARY_BYTES_MAX {
+            true => Ok(reply),
+            false => Err(AskError::NotHandled {
+                actor: batch.name(answers.len()),
+                reason: Reason::TooLarge,
+                text: "it has handled the message, but the batch's replies exceed 512 MiB".into(),
+            }),
+        }));
+    };
     if let Some(sender) = idempotency::sender(&request, &session.client, limit)? {
         let keep = |answer| {
-            answers.push(answer);
+            push(answer);
             Ok(())
         };
         sender.many(MessageKind::Ask, &found.schema, &batch, keep).await?;
     } else {
-        match session.client.ask_many(&batch, limit, |_, answer| answers.push(answer.map(<[u8]>::to_vec))).await {
+        match session.client.ask_many(&batch, limit, |_, answer| push(answer.map(<[u8]>::to_vec))).await {
             Ok(()) => {}
             Err(BatchError { sent: 0, error }) => return Err(error.into()),
             Err(BatchError { error, .. }) => answers.resize(batch.rows(), Err(error.into())),
@@ -118,7 +132,7 @@ struct Batch {
     /// The concatenated payloads, and where each begins. The last offset is their end.
     payloads: Vec<u8>,
     offsets: Vec<usize>,
-    reply_bytes: usize,
+    reply: Type,
     is_array: bool,
 }
 
@@ -131,7 +145,7 @@ impl Batch {
             keys: Vec::new(),
             payloads: Vec::new(),
             offsets: vec![0],
-            reply_bytes: found.schema.reply.size(),
+            reply: found.schema.reply.clone(),
             is_array,
         };
         let items: Box<dyn Iterator<Item = Item> + Send + '_> =
@@ -201,8 +215,8 @@ impl Messages for Batch {
         (self.keys[row].0.recipient(self.type_id), self.offsets[row + 1] - self.offsets[row])
     }
 
-    fn reply_bytes(&self) -> usize {
-        self.reply_bytes
+    fn reply_type(&self) -> Option<&Type> {
+        Some(&self.reply)
     }
 
     fn write(&self, row: usize, payload: &mut [u8]) {

@@ -94,15 +94,21 @@ class Replies:
         """Returns the fields of one kind of reply as a read-only structured NumPy array, without a copy.
 
         It has a row for each key. Rows of another kind are zeros, and so are the rows in `errors`. If the reply has
-        decimals, the array is a copy, with a `Decimal` object for each.
+        decimals, or texts or collections without a capacity, the array is a copy, with an object for each.
         """
         numpy = import_numpy()
         if not isinstance(kind, str):
             kind = self._codec.reply_name(kind) if self._codec else kind.__name__
-        memory, dtype = self._answers.variant(kind)
-        fields: NDArray[Any] = numpy.frombuffer(memory, dtype) if len(memory) else numpy.zeros(len(self), dtype)
+        memory, dtype, growing = self._answers.variant(kind)
+        rows = len(self)
+        fields: NDArray[Any] = numpy.frombuffer(memory, dtype, rows) if len(memory) else numpy.zeros(rows, dtype)
         if (shown := _with_objects(fields.dtype)) != fields.dtype:
-            fields = _converted(fields, numpy.zeros(len(self), shown))
+            raw, fields = fields, numpy.zeros(rows, shown)
+            for name in shown.names:
+                if name in growing:
+                    fields[name] = numpy.fromiter(growing[name], object, rows)
+                else:
+                    _converted(raw[name], fields[name])
         fields.flags.writeable = False
         return fields
 
@@ -122,7 +128,7 @@ class Replies:
 
 
 def _with_objects(dtype: Any) -> Any:
-    """Replaces the raw bytes of each decimal in a dtype by an object."""
+    """Replaces the raw bytes of each decimal or growing value in a dtype by an object."""
     numpy = import_numpy()
     if dtype.subdtype:
         return numpy.dtype((_with_objects(dtype.base), dtype.shape))
@@ -132,7 +138,7 @@ def _with_objects(dtype: Any) -> Any:
     return dtype if all(part == dtype[name] for name, part in parts) else numpy.dtype(parts)
 
 
-def _converted(raw: Any, out: Any) -> Any:
+def _converted(raw: Any, out: Any) -> None:
     """Fills an array whose dtype is from `_with_objects`."""
     if raw.dtype == out.dtype:
         out[...] = raw
@@ -141,7 +147,6 @@ def _converted(raw: Any, out: Any) -> Any:
     else:
         for name in raw.dtype.names:
             _converted(raw[name], out[name])
-    return out
 
 
 def _unpickle(

@@ -277,7 +277,7 @@ fn types_text(types: &[ActorType], versions: &TypeVersions) -> String {
             format!("0x{:08x}", found.type_id.0),
             format!("{:016x}", found.layout_hash),
             versions.get(found).map_or("?".into(), |version| version.to_string()),
-            number(found.schema.state.size() as u64),
+            number(found.schema.state.size() as u64) + if found.schema.state.grows() { "+" } else { "" },
             number(found.actors),
             number(found.handled),
             number(found.faults),
@@ -294,7 +294,9 @@ fn type_text(found: &ActorType, version: Option<u32>) -> String {
         KeyType::Untyped => String::new(),
         key => format!("key: {key}\n\n"),
     };
-    let mut text = format!("{}{of}: {}\n\n{key}state, {} bytes\n", schema.name, schema.about, schema.state.size());
+    let more = if schema.state.grows() { " or more" } else { "" };
+    let mut text =
+        format!("{}{of}: {}\n\n{key}state, {} bytes{more}\n", schema.name, schema.about, schema.state.size());
     if let Type::Struct(state) = &schema.state {
         text.push_str(&fields_text(&state.fields));
     }

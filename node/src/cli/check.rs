@@ -18,7 +18,7 @@ pub fn run(path: &Path, output: Output) -> Result<u8, Failure> {
 }
 
 /// Uses the names of `actor types`.
-fn actor_json(Declared { schema, version, formers, event_bytes }: &Declared) -> Value {
+fn actor_json(Declared { schema, version, formers, event_bytes, .. }: &Declared) -> Value {
     let former = |(version, hash): &(u32, u64)| json!({"version": version, "layout_hash": format!("{hash:016x}")});
     json!({
         "name": schema.name,
@@ -41,15 +41,15 @@ fn slot_bytes(actors: &[Declared]) -> Option<usize> {
     let sizes = actors.iter().flat_map(|Declared { schema, event_bytes, .. }| {
         [schema.message.size(), schema.reply.size(), event_bytes.unwrap_or(0)]
     });
-    slot_bytes_for(sizes.max().unwrap_or(0))
+    slot_bytes_for(sizes.max().unwrap_or(0)).filter(|_| actors.iter().all(|of| !of.grows))
 }
 
 fn summary(actors: &[Declared], name: &str) -> String {
     let mut table =
         Table::new(["TYPE", "LAYOUT", ">VERSION", ">STATE BYTES", ">MESSAGE BYTES", ">REPLY BYTES", "ABOUT"]);
     for Declared { schema, version, .. } in actors {
-        let [state, message, reply] =
-            [&schema.state, &schema.message, &schema.reply].map(|ty| number(ty.size() as u64));
+        let [state, message, reply] = [&schema.state, &schema.message, &schema.reply]
+            .map(|ty| number(ty.size() as u64) + if ty.grows() { "+" } else { "" });
         let layout = format!("{:016x}", schema.layout_hash());
         table.row([schema.name.clone(), layout, version.to_string(), state, message, reply, schema.about.clone()]);
     }
@@ -57,6 +57,8 @@ fn summary(actors: &[Declared], name: &str) -> String {
     let mut text = format!("{name} is valid\n\n{}", table.text());
     if actors.iter().any(|of| of.schema.reply.size() > VALUE_BYTES_MAX) {
         text.push_str(&format!("\nA reply exceeds {VALUE_BYTES_MAX} bytes, so its asks would fail: make it smaller\n"));
+    } else if actors.iter().any(|of| of.grows) {
+        text.push_str("\nA text or a collection has no capacity, so it needs CPU devices\n");
     } else if slot_bytes(actors).is_none() {
         text.push_str(&format!(
             "\nA message, reply or event exceeds {PLAIN_BYTES_MAX} bytes, so it needs CPU devices\n"

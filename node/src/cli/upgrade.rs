@@ -304,7 +304,7 @@ mod tests {
 
     fn found(schema: Schema, actors: u64) -> ActorType {
         let (type_id, layout_hash) = (schema.type_id(), schema.layout_hash());
-        ActorType { type_id, layout_hash, schema, is_python: false, actors, handled: 0, faults: 0 }
+        ActorType { type_id, layout_hash, schema, is_python: false, memory_bytes: 0, actors, handled: 0, faults: 0 }
     }
 
     #[test]

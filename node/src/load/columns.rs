@@ -2,7 +2,7 @@
 
 use ringhold_actor::id::KeyType;
 use ringhold_actor::json::TypeNames;
-use ringhold_actor::schema::{Field, Schema, Shape, Type};
+use ringhold_actor::schema::{Field, Out, Schema, Shape, Type};
 use ringhold_actor::suggest::{self, excerpt};
 
 use super::options::{FileArgs, KeyFormat};
@@ -93,7 +93,7 @@ impl Target {
             bytes[..4].copy_from_slice(&tag.to_le_bytes());
         }
         for field in &self.fields {
-            field.write_initial(&mut bytes[field.offset as usize..]);
+            field.write_initial(&mut Out::new(&mut bytes).at(field.offset as usize));
         }
         bytes
     }

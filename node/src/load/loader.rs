@@ -5,7 +5,11 @@ use std::ops::ControlFlow;
 
 use ringhold_actor::id::{Form, Key};
 use ringhold_actor::json;
+use ringhold_actor::message::VALUE_BYTES_MAX;
+use ringhold_actor::registry::STATE_BYTES_MAX;
+use ringhold_actor::schema::Out;
 use ringhold_actor::schema::Type;
+use ringhold_actor::schema::packed::payload;
 use ringhold_actor::suggest::excerpt;
 use serde_json::{Value, json};
 
@@ -95,7 +99,7 @@ impl Loader {
     }
 
     fn line_bytes_max(&self) -> usize {
-        LINE_BYTES_MAX.max(self.target.ty.size() * TEXT_BYTES_PER_BYTE)
+        LINE_BYTES_MAX.max(text_bytes_max(&self.target.ty))
     }
 
     /// Decides the formats from the rows that can be read. [`Loader::check`] reports the others.
@@ -193,7 +197,7 @@ impl Loader {
         visit: &mut dyn FnMut(Result<Encoded<'_>, Problem>) -> ControlFlow<()>,
     ) -> Result<Vec<String>, Failure> {
         let (mut reading, mut notes) = (Reading::new(self), self.formats.notes.clone());
-        let mut bytes = vec![0; self.target.ty.size()];
+        let mut bytes = Vec::new();
         let repeated = self
             .records(&mut |record| visit(reading.encode(record, &mut bytes)))
             .map_err(|problem| self.failure(&[problem], 1))?;
@@ -281,7 +285,7 @@ impl<'a> Reading<'a> {
             let field = binding.fields.iter().find(|bound| bound.column == column);
             let is_read =
                 field.is_some() || [Some(binding.key), binding.handled, binding.faults].contains(&Some(column));
-            let limit = CELL_BYTES_MAX.max(field.map_or(0, |bound| bound.ty.size() * TEXT_BYTES_PER_BYTE));
+            let limit = CELL_BYTES_MAX.max(field.map_or(0, |bound| text_bytes_max(&bound.ty)));
             if is_read && cell.as_str().len() > limit {
                 let why = format!("the cell exceeds the limit of {} bytes", number(limit as u64));
                 return Err(Problem { place, column: Some(excerpt(&columns[column]).into()), why });
@@ -297,15 +301,15 @@ impl<'a> Reading<'a> {
         Ok((binding, cells))
     }
 
-    /// Encodes a record into `bytes`, which has the target's size.
-    fn encode<'b>(&mut self, record: Record<'_>, bytes: &'b mut [u8]) -> Result<Encoded<'b>, Problem> {
+    /// Encodes a record into `bytes`.
+    fn encode<'b>(&mut self, record: Record<'_>, bytes: &'b mut Vec<u8>) -> Result<Encoded<'b>, Problem> {
         let Loader { target, style, formats, .. } = self.loader;
         let Record { place, columns, .. } = record;
-        bytes.copy_from_slice(&self.initial);
+        bytes.clone_from(&self.initial);
         let (binding, cells) = self.cells(record)?;
         let style_of = |slot: Slot| formats.styles.get(&slot).unwrap_or(style);
         let wrong = |column: usize, why: String| Problem { place, column: Some(excerpt(&columns[column]).into()), why };
-        let write = |column: usize, ty: &Type, style: &Style, zeros: &mut [u8]| {
+        let write = |column: usize, ty: &Type, style: &Style, zeros: &mut Out<'_>| {
             let value = style.value(&cells[column], ty).map_err(|why| wrong(column, why))?;
             json::write_bytes(ty, &value, &target.names, zeros).map_err(|error| wrong(column, error.to_string()))
         };
@@ -321,17 +325,23 @@ impl<'a> Reading<'a> {
         for bound in &binding.fields {
             let style = style_of(Some(bound.offset));
             if !(bound.has_default && style.is_blank(&cells[bound.column], &bound.ty)) {
-                let field = &mut bytes[bound.offset..][..bound.ty.size()];
-                field.fill(0);
-                write(bound.column, &bound.ty, style, field)?;
+                bytes[bound.offset..][..bound.ty.size()].fill(0);
+                write(bound.column, &bound.ty, style, &mut Out::new(bytes).at(bound.offset))?;
             }
         }
         key.write(&target.ty, bytes);
+        if target.tag.is_some()
+            && bytes.len() > VALUE_BYTES_MAX / 2
+            && let packed = payload::pack(&target.ty, bytes).len()
+            && packed > VALUE_BYTES_MAX
+        {
+            return Err(place.problem(format!("the message has {packed} bytes, and the limit is {VALUE_BYTES_MAX}")));
+        }
         let count = |column: Option<usize>| -> Result<u64, Problem> {
             let Some(column) = column else { return Ok(0) };
-            let mut word = [0; 8];
-            write(column, &Type::U64, style, &mut word)?;
-            Ok(u64::from_le_bytes(word))
+            let mut word = vec![0; 8];
+            write(column, &Type::U64, style, &mut Out::new(&mut word))?;
+            Ok(u64::from_le_bytes(*word.first_chunk().expect("it has eight bytes")))
         };
         let (handled, faults) = (count(binding.handled)?, count(binding.faults)?);
         if let Some(column) = binding.handled.filter(|_| handled > Form::COUNT_MAX) {
@@ -362,4 +372,9 @@ impl<'a> Reading<'a> {
         }
         Ok(binding)
     }
+}
+
+/// Returns the limit on the text of a large value.
+fn text_bytes_max(of: &Type) -> usize {
+    if of.grows() { 4 * STATE_BYTES_MAX } else { of.size() * TEXT_BYTES_PER_BYTE }
 }

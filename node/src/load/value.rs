@@ -94,7 +94,7 @@ impl Style {
     /// Converts a cell for a field of this type. The JSON encoder checks ranges, lengths and nested values.
     pub fn value(&self, cell: &Cell<'_>, ty: &Type) -> Result<Value, String> {
         let inner = ty.without_option();
-        if self.is_null(cell, matches!(inner.shape(), Shape::Text(_))) {
+        if self.is_null(cell, matches!(inner.shape(), Shape::Text(_) | Shape::String)) {
             if json::may_be_null(ty) {
                 return Ok(Value::Null);
             }
@@ -127,10 +127,10 @@ impl Style {
     fn of_text(&self, text: &str, ty: &Type) -> Result<Value, String> {
         let word = text.trim();
         Ok(match ty.shape() {
-            Shape::Text(_) => text.into(),
+            Shape::Text(_) | Shape::String => text.into(),
             // `{"Some": null}` is JSON even around a number.
             Shape::Option(some) if !(json::may_be_null(&some.ty) && word.starts_with('{')) => {
-                let is_empty = word.is_empty() && !matches!(some.ty.shape(), Shape::Text(_));
+                let is_empty = word.is_empty() && !matches!(some.ty.shape(), Shape::Text(_) | Shape::String);
                 let is_null =
                     is_empty || (!is_text(some.ty.without_option()) && null_word(word, Some(&some.ty)).is_some());
                 if is_null { Value::Null } else { self.of_text(text, &some.ty)? }
@@ -237,7 +237,7 @@ impl Style {
 
 /// Returns whether any word is a value of the type.
 pub fn is_text(ty: &Type) -> bool {
-    matches!(ty.shape(), Shape::Text(_)) && !ty.is_uuid()
+    matches!(ty.shape(), Shape::Text(_) | Shape::String) && !ty.is_uuid()
 }
 
 /// Returns the entry of [`NULLS`] for a word, unless the word names a variant or a float of this type.
@@ -267,6 +267,17 @@ fn clear_timers(value: &mut Value, ty: &Type) {
     match ty.shape() {
         Shape::ActorId if value.as_str() == Some(TIMER) => *value = Value::Null,
         Shape::Array(item, _) => value.as_array_mut().into_iter().flatten().for_each(|value| clear_timers(value, item)),
+        Shape::Ring(of) | Shape::Map(of) => {
+            let (_, item) = of.columns[of.columns.len() - 1];
+            match value {
+                Value::Array(items) if !of.is_map() => items.iter_mut().for_each(|value| clear_timers(value, item)),
+                Value::Array(pairs) => {
+                    pairs.iter_mut().filter_map(|pair| pair.get_mut(1)).for_each(|value| clear_timers(value, item))
+                }
+                Value::Object(entries) => entries.values_mut().for_each(|value| clear_timers(value, item)),
+                _ => {}
+            }
+        }
         Shape::Struct(of) => {
             for field in &of.fields {
                 if let Some(value) = value.get_mut(&field.name) {

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use ringhold_actor::decimal::Decimal;
 use ringhold_actor::id::{NameBuffer, shard_of};
 use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::schema::growing::string_at;
 use ringhold_actor::schema::{Scalar, ScalarValue, Shape, Type};
 use serde_json::Value;
 
@@ -54,6 +55,7 @@ impl<'a> Cell<'a> {
         match ty.shape() {
             Shape::Scalar(scalar) if !names.is_string(scalar) => scalar.read(bytes).map_or(NULL, Cell::Scalar),
             Shape::Text(capacity) => Cell::Text(String::from_utf8_lossy(text_at(bytes, 0, capacity))),
+            Shape::String => Cell::Text(String::from_utf8_lossy(string_at(bytes))),
             Shape::Decimal => Cell::Decimal(decimal_at(bytes, 0)),
             Shape::Option(some) if u32_at(bytes, 0) == 1 && !json::may_be_null(&some.ty) => {
                 Cell::of_value(&some.ty, &bytes[some.offset as usize..], names)

@@ -52,7 +52,8 @@ pub struct Row<'a> {
     pub handled: u64,
     /// How many times its handler has faulted.
     pub faults: u32,
-    /// The bytes of its state. They need not be a valid value, but there must be as many as the type's size.
+    /// The bytes of its state. They need not be a valid value, but there must be as many as the type's size. A state that
+    /// [grows](Type::grows) must be valid, and includes its tail.
     pub state: &'a [u8],
 }
 

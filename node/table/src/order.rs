@@ -9,8 +9,10 @@ use crate::path::Path;
 use crate::reader::{Comparable, Reader};
 use crate::tokens::{Token, Tokens};
 
-/// Every row that is being sorted has a key in memory.
+/// Every row that is being sorted has a key in memory. This limit leaves out its `String`s.
 const KEY_BYTES_MAX: usize = 1024;
+/// The byte that follows a `String` in a key.
+const STRING_END: u8 = 0;
 
 /// The byte before each value of a key. It is the same in both directions, so that NaN and null are always last.
 #[repr(u8)]
@@ -26,7 +28,6 @@ enum Rank {
 #[derive(Clone, Debug)]
 pub struct Order {
     terms: Vec<Term>,
-    key_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -42,15 +43,15 @@ impl Order {
     /// If the text is blank, names a field that is unknown or cannot be sorted, or needs a sort key of more than 1 KiB.
     pub fn parse(text: &str, state: &Type) -> Result<Order, Error> {
         let mut tokens = Tokens::new(text, "the sort order", "_handled desc")?;
-        let mut order = Order { terms: Vec::new(), key_bytes: size_of::<u64>() };
+        let mut order = Order { terms: Vec::new() };
+        let mut key_bytes = size_of::<u64>();
         loop {
             let at = tokens.at();
             let term = Term::parse(&mut tokens, state)?;
-            order.key_bytes += size_of::<Rank>() + term.reader.value_bytes();
-            if order.key_bytes > KEY_BYTES_MAX {
+            key_bytes += size_of::<Rank>() + term.reader.value_bytes().unwrap_or(0);
+            if key_bytes > KEY_BYTES_MAX {
                 let what = format!(
-                    "with this field a sort key has {} bytes, and the limit is {KEY_BYTES_MAX}: sort by fewer or shorter fields",
-                    order.key_bytes
+                    "with this field a sort key has {key_bytes} bytes, and the limit is {KEY_BYTES_MAX}: sort by fewer or shorter fields"
                 );
                 return Err(tokens.error(at, what));
             }
@@ -64,9 +65,19 @@ impl Order {
         }
     }
 
-    /// Returns the length of every sort key.
-    pub fn key_bytes(&self) -> usize {
-        self.key_bytes
+    /// Returns the length of the sort key at the start of `bytes`, or `None` if it is cut off.
+    #[inline]
+    pub fn key_bytes(&self, bytes: &[u8]) -> Option<usize> {
+        let mut at = 0;
+        for term in &self.terms {
+            let end = if term.is_descending { !STRING_END } else { STRING_END };
+            at += size_of::<Rank>();
+            at += match term.reader.value_bytes() {
+                Some(fixed) => fixed,
+                None => bytes.get(at..)?.iter().position(|byte| *byte == end)? + 1,
+            };
+        }
+        Some(at + size_of::<u64>()).filter(|end| *end <= bytes.len())
     }
 
     /// Appends a row's sort key. Keys compare as byte strings, and end with the actor's key (big-endian), so no two are equal.
@@ -74,15 +85,19 @@ impl Order {
     /// # Panics
     /// If the row's state is shorter than the type that the order was compiled for.
     pub fn push_key(&self, row: &Row, out: &mut Vec<u8>) {
-        let start = out.len();
-        out.resize(start + self.key_bytes, 0);
-        let mut rest = &mut out[start..];
         for term in &self.terms {
-            let (part, after) = rest.split_at_mut(size_of::<Rank>() + term.reader.value_bytes());
-            part[0] = term.encode(row, &mut part[1..]) as u8;
-            rest = after;
+            let start = out.len();
+            out.resize(start + size_of::<Rank>() + term.reader.value_bytes().unwrap_or(0), 0);
+            let rank = match term.reader.value_bytes() {
+                Some(_) => term.encode(row, &mut out[start + 1..]),
+                None => term.push_string(row, out),
+            };
+            out[start] = rank as u8;
+            if term.is_descending {
+                out[start + 1..].iter_mut().for_each(|byte| *byte = !*byte);
+            }
         }
-        rest.copy_from_slice(&row.key.0.to_be_bytes());
+        out.extend(row.key.0.to_be_bytes());
     }
 }
 
@@ -116,9 +131,17 @@ impl Term {
             }
             Some(Comparable::Text(text)) => to[..text.len()].copy_from_slice(text),
         }
-        if self.is_descending {
-            to.iter_mut().for_each(|byte| *byte = !*byte);
-        }
         Rank::Value
+    }
+
+    /// Appends the row's `String`. UTF-8 has no byte `ff`, so each byte can be raised above [`STRING_END`].
+    fn push_string(&self, row: &Row, out: &mut Vec<u8>) -> Rank {
+        let mut rank = Rank::Null;
+        if let Some(Comparable::Text(text)) = self.reader.read(row, &mut NameBuffer::default()) {
+            out.extend(text.iter().map(|byte| byte.saturating_add(1)));
+            rank = Rank::Value;
+        }
+        out.push(STRING_END);
+        rank
     }
 }

@@ -1,6 +1,7 @@
 //! Reads the values that filters compare and orders sort by.
 
 use ringhold_actor::id::{ActorId, Form, KeyType, NameBuffer, SHOWN_NAME_BYTES_MAX, UntypedKey, shard_of};
+use ringhold_actor::schema::growing::string_at;
 use ringhold_actor::schema::{Field, Scalar, ScalarValue, Shape, Type};
 
 use crate::path::{Kind, Path, Place, Source};
@@ -37,6 +38,7 @@ enum Format {
     Text {
         capacity: usize,
     },
+    String,
     Tag {
         variants: usize,
     },
@@ -88,6 +90,7 @@ impl Reader {
             Format::Form => return row.untyped_key().kind().map(|kind| Comparable::Text(kind.as_bytes())),
             Format::StoredName(key) => return name_at(state, at, key).map(Comparable::Text),
             Format::Text { capacity } => return Some(Comparable::Text(text_at(state, at, capacity))),
+            Format::String => return Some(Comparable::Text(string_at(&state[at..]))),
             Format::Scalar(scalar) => match scalar.read(&state[at..])? {
                 ScalarValue::F32(float) => return Some(Comparable::Float(float.into())),
                 ScalarValue::F64(float) => return Some(Comparable::Float(float)),
@@ -107,9 +110,10 @@ impl Reader {
         }))
     }
 
-    /// Returns how many bytes any of its values fits in. Floats are read as `f64`.
-    pub fn value_bytes(&self) -> usize {
-        match self.format {
+    /// Returns how many bytes any of its values fits in, or `None` for a `String`. Floats are read as `f64`.
+    pub fn value_bytes(&self) -> Option<usize> {
+        Some(match self.format {
+            Format::String => return None,
             Format::Key | Format::Handled | Format::Scalar(Scalar::F32) => 8,
             Format::Scalar(scalar) => scalar.size(),
             Format::Faults | Format::Shard | Format::Tag { .. } | Format::Length { .. } | Format::ActorType => 4,
@@ -118,7 +122,7 @@ impl Reader {
             Format::Form => "number".len(),
             Format::StoredName(key) => key.bytes(),
             Format::Text { capacity } => capacity,
-        }
+        })
     }
 
     pub fn is_signed(&self) -> bool {
@@ -138,6 +142,7 @@ impl Format {
             Shape::Time(_) => Some(Format::Scalar(Scalar::I64)),
             Shape::Decimal => Some(Format::Decimal),
             Shape::Text(capacity) => Some(Format::Text { capacity }),
+            Shape::String => Some(Format::String),
             Shape::Enum(of) => Some(Format::Tag { variants: of.variants.len() }),
             Shape::Option(_) => unreachable!("the path has entered every `Option`"),
             Shape::ActorId
@@ -163,8 +168,6 @@ fn parts(name: &str, ty: &Type) -> String {
         Shape::Map(_) | Shape::Set(_) => format!(": use `{name}.len` or `{name}[KEY]`"),
         Shape::Tuple(items) => use_field(items.first()),
         Shape::Struct(of) => use_field(of.fields.first()),
-        Shape::Scalar(_) | Shape::Text(_) | Shape::Time(_) | Shape::Decimal | Shape::Option(_) | Shape::Enum(_) => {
-            String::new()
-        }
+        _ => String::new(),
     }
 }

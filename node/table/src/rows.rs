@@ -21,17 +21,47 @@ use crate::{Row, csv, key_at};
 pub struct Rows {
     selection: Arc<Selection>,
     bytes: Vec<u8>,
+    /// The end of each row, if rows have tails.
+    ends: Vec<usize>,
 }
 
 impl Rows {
-    /// Wraps packed rows. Returns `None` if the bytes end in the middle of a row.
+    /// Wraps packed rows. Returns `None` if the bytes end in the middle of a row, or a column has no fixed size.
     pub fn new(selection: Arc<Selection>, bytes: Vec<u8>) -> Option<Rows> {
-        bytes.len().is_multiple_of(selection.row_bytes()).then_some(Rows { selection, bytes })
+        let are_whole = !selection.grows && bytes.len().is_multiple_of(selection.row_bytes());
+        are_whole.then_some(Rows { selection, bytes, ends: Vec::new() })
+    }
+
+    /// Returns a batch without rows.
+    pub fn empty(selection: Arc<Selection>) -> Rows {
+        Rows { selection, bytes: Vec::new(), ends: Vec::new() }
+    }
+
+    /// Appends the selected parts of a row.
+    ///
+    /// # Panics
+    /// As [`Selection::pack`].
+    pub fn push(&mut self, row: &Row) {
+        self.selection.pack(row, &mut self.bytes);
+        self.ends.extend(self.selection.grows.then_some(self.bytes.len()));
+    }
+
+    pub(crate) fn push_with<T>(&mut self, append: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        let result = append(&mut self.bytes);
+        self.ends.extend(self.selection.grows.then_some(self.bytes.len()));
+        result
+    }
+
+    /// Returns a batch with a copy of one row.
+    pub fn only(&self, i: usize) -> Rows {
+        let mut one = Rows::empty(self.selection.clone());
+        one.push_with(|bytes| bytes.extend_from_slice(self.packed(i)));
+        one
     }
 
     /// Returns the number of rows.
     pub fn len(&self) -> usize {
-        self.bytes.len() / self.selection.row_bytes()
+        if self.selection.grows { self.ends.len() } else { self.bytes.len() / self.selection.row_bytes() }
     }
 
     /// Returns whether there are no rows.
@@ -84,7 +114,7 @@ impl Rows {
     /// Like [`Rows::write_csv`], with or without the apostrophes.
     pub fn write_csv_with(&self, style: CsvText, names: &TypeNames, out: &mut Vec<u8>) {
         let mut name = NameBuffer::default();
-        for packed in self.bytes.chunks_exact(self.selection.row_bytes()) {
+        for packed in self.all_packed() {
             csv::write_line(&self.selection.columns, out, |column, out| {
                 match (Cell::read(column, packed, names, &mut name), &column.kind) {
                     // A file without `_key` must still identify each line's actor.
@@ -100,7 +130,7 @@ impl Rows {
         let label = |(i, name)| format!("{}{}:", if i == 0 { '{' } else { ',' }, Value::from(name));
         let labels: Vec<String> = self.selection.names().into_iter().enumerate().map(label).collect();
         let mut name = NameBuffer::default();
-        for packed in self.bytes.chunks_exact(self.selection.row_bytes()) {
+        for packed in self.all_packed() {
             for (label, column) in labels.iter().zip(&self.selection.columns) {
                 out.extend_from_slice(label.as_bytes());
                 Cell::read(column, packed, names, &mut name).write_json(out);
@@ -114,12 +144,22 @@ impl Rows {
     /// # Panics
     /// If one column has 2 GiB of text, or 2³¹ items of rings or maps. A batch from a node is far smaller.
     pub fn columns(&self) -> Columns {
-        Columns::build(&self.selection, &self.bytes)
+        Columns::build(self)
     }
 
     fn packed(&self, i: usize) -> &[u8] {
         assert!(i < self.len(), "row {i} of {}", self.len());
-        &self.bytes[i * self.selection.row_bytes()..][..self.selection.row_bytes()]
+        &self.bytes[self.start(i)..self.start(i + 1)]
+    }
+
+    fn all_packed(&self) -> impl Iterator<Item = &[u8]> {
+        (0..self.len()).map(|i| &self.bytes[self.start(i)..self.start(i + 1)])
+    }
+
+    /// Returns the offset of a row, or of the end.
+    #[inline]
+    pub(crate) fn start(&self, i: usize) -> usize {
+        if self.selection.grows && i > 0 { self.ends[i - 1] } else { i * self.selection.row_bytes() }
     }
 }
 

@@ -9,10 +9,12 @@
 //! | handled, `u64`; faults, `u32` | each if it is a column |
 //! | the bytes of the state that columns with a fixed offset cover, each byte once | |
 //! | a byte that is 1 or 0, then the value or zeros | for each column that a state may lack: in a variant, an `Option`, a `Ring`, a `Map` |
+//! | the tail of these values | if a column [grows](Type::grows). Unless rows are whole, such a column has the previous form |
 
 use std::ops::Range;
 
 use ringhold_actor::id::{Form, KeyType};
+use ringhold_actor::schema::growing::Out;
 use ringhold_actor::schema::packed::Packing;
 use ringhold_actor::schema::{Field, Struct, Type};
 
@@ -40,9 +42,11 @@ pub struct Selection {
     has_faults: bool,
     /// The parts of the state to copy: ascending, and apart from each other.
     ranges: Vec<Range<usize>>,
-    /// The values that a state may lack, each with its size.
-    optional: Vec<(Place, usize)>,
+    /// The values that a state may lack, each with its size, and with its type if that grows.
+    optional: Vec<(Place, usize, Option<Type>)>,
     row_bytes: usize,
+    /// Whether rows have a tail.
+    pub(crate) grows: bool,
     /// `None` if rows are sent as they are.
     pub(crate) packed: Option<Packed>,
 }
@@ -67,13 +71,9 @@ impl Selection {
     pub fn parse(columns: Option<&str>, state: &Type) -> Result<Selection, Error> {
         let Some(text) = columns else {
             let own = Path::own_columns(state).filter(|own| !matches!(own.kind, Kind::Shard | Kind::Form));
-            let everything = 0..state.size();
-            let whole = Selection::lay_out(own.chain(Path::fields(state)).collect(), vec![everything], state);
-            return Ok(Selection { is_whole: true, ..whole }.with_packing(state));
+            return Ok(Selection::lay_out(own.chain(Path::fields(state)).collect(), true, state).with_packing(state));
         };
-        let paths = parse_paths(text, state)?;
-        let ranges = merged_ranges(&paths);
-        let selection = Selection::lay_out(paths, ranges, state);
+        let selection = Selection::lay_out(parse_paths(text, state)?, false, state);
         let values = selection.type_of_values();
         Ok(selection.with_packing(&values))
     }
@@ -93,7 +93,7 @@ impl Selection {
         self.key_type
     }
 
-    /// Returns the length of every packed row, which is at least 8.
+    /// Returns the length of every packed row without its tail, which is at least 8.
     pub fn row_bytes(&self) -> usize {
         self.row_bytes
     }
@@ -103,18 +103,25 @@ impl Selection {
     /// # Panics
     /// If the row's state is shorter than the type that the selection was compiled for.
     pub fn pack(&self, row: &Row, out: &mut Vec<u8>) {
+        let start = out.len();
         self.pack_head(row, out);
+        if self.is_whole && self.grows {
+            return out.extend_from_slice(row.state);
+        }
         for range in &self.ranges {
             out.extend_from_slice(&row.state[range.clone()]);
         }
-        for (place, size) in &self.optional {
-            match place.locate(row.state) {
-                Some(at) => {
-                    out.push(1);
-                    out.extend_from_slice(&row.state[at..at + size]);
+        let mut to = out.len();
+        out.resize(start + self.row_bytes, 0);
+        for (place, size, growing) in &self.optional {
+            if let Some(at) = place.locate(row.state) {
+                out[to] = 1;
+                match growing {
+                    Some(ty) => Out::unlimited(out, to + 1).put_copy(ty, &row.state[at..]),
+                    None => out[to + 1..][..*size].copy_from_slice(&row.state[at..at + size]),
                 }
-                None => out.resize(out.len() + 1 + size, 0),
             }
+            to += 1 + size;
         }
     }
 
@@ -181,8 +188,11 @@ impl Selection {
         if self.has_form { untyped_key_at(packed, 0).form } else { Form::Unknown }
     }
 
-    /// Gives each column its offset in a packed row. The ranges cover every path with a fixed offset.
-    fn lay_out(paths: Vec<Path>, ranges: Vec<Range<usize>>, state: &Type) -> Selection {
+    /// Gives each column its offset in a packed row.
+    fn lay_out(paths: Vec<Path>, is_whole: bool, state: &Type) -> Selection {
+        let everything = 0..state.size();
+        let ranges = if is_whole { vec![everything] } else { merged_ranges(&paths) };
+        let grows = paths.iter().any(|path| path.kind.grows());
         let has = |source| paths.iter().any(|path| path.source == source);
         let (has_handled, has_faults) = (has(Source::Handled), has(Source::Faults));
         let has_form = paths.iter().any(|path| matches!(path.kind, Kind::Name | Kind::Form));
@@ -194,14 +204,15 @@ impl Selection {
         let mut row_bytes = state_at + copied_before(usize::MAX);
         let (mut columns, mut optional) = (Vec::new(), Vec::new());
         for Path { name, source, place, kind } in paths {
-            let fixed = place.fixed();
+            let fixed = place.fixed().filter(|_| is_whole || !kind.grows());
             let offset = match (source, fixed) {
                 (Source::Key, _) => 0,
                 (Source::Handled, _) => handled_at,
                 (Source::Faults, _) => faults_at,
                 (Source::State, Some(at)) => state_at + copied_before(at),
                 (Source::State, None) => {
-                    optional.push((place, kind.size()));
+                    let growing = if let Kind::Value(ty) = &kind { ty.grows().then(|| ty.clone()) } else { None };
+                    optional.push((place, kind.size(), growing));
                     row_bytes += 1 + kind.size();
                     row_bytes - kind.size()
                 }
@@ -212,13 +223,14 @@ impl Selection {
         Selection {
             columns,
             key_type,
-            is_whole: false,
+            is_whole,
             has_form,
             has_handled,
             has_faults,
             ranges,
             optional,
             row_bytes,
+            grows,
             packed: None,
         }
     }
@@ -260,9 +272,9 @@ fn parse_paths(text: &str, state: &Type) -> Result<Vec<Path>, Error> {
     }
 }
 
-/// Returns the fewest ranges of the state that are the bytes of the paths with a fixed offset.
+/// Returns the fewest ranges of the state that are the bytes of the paths with a fixed offset and size.
 fn merged_ranges(paths: &[Path]) -> Vec<Range<usize>> {
-    let range = |path: &Path| path.place.fixed().map(|at| at..at + path.kind.size());
+    let range = |path: &Path| path.place.fixed().filter(|_| !path.kind.grows()).map(|at| at..at + path.kind.size());
     let mut ranges: Vec<_> = paths.iter().filter(|path| path.source == Source::State).filter_map(range).collect();
     ranges.sort_by_key(|range| range.start);
     ranges.dedup_by(|next, merged| {

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ringhold_actor::schema::growing::Out;
 use ringhold_actor::schema::packed::Packing;
 
 use crate::{Row, Rows, Selection};
@@ -96,20 +97,20 @@ impl Received {
             bytes.truncate(most.saturating_mul(row_bytes));
             return Rows::new(selection.clone(), bytes);
         };
-        let first = self.at;
-        let mut count = 0;
-        while !self.is_empty() && count < most && count * row_bytes < BATCH_BYTES {
-            self.at += selection.sent_bytes(&self.bytes[self.at..])?;
-            count += 1;
-        }
-        let mut rows = vec![0; count * row_bytes];
-        let mut rest = &self.bytes[first..self.at];
-        for row in rows.chunks_exact_mut(row_bytes) {
-            let sent = rest.split_off(..selection.sent_bytes(rest)?)?;
+        let mut rows = Rows::empty(selection.clone());
+        while !self.is_empty() && rows.len() < most && rows.as_bytes().len() < BATCH_BYTES {
+            let rest = &self.bytes[self.at..];
+            let sent = &rest[..selection.sent_bytes(rest)?];
+            self.at += sent.len();
             let (head, packed) = sent[LENGTH_BYTES..].split_at_checked(*head_bytes)?;
-            row[..*head_bytes].copy_from_slice(head);
-            values.unpack(packed, &mut row[*head_bytes..]).ok()?;
+            let unpacked = rows.push_with(|bytes| {
+                let start = bytes.len();
+                bytes.extend_from_slice(head);
+                bytes.resize(start + row_bytes, 0);
+                values.unpack_growing(packed, Out::unlimited(bytes, start + head_bytes))
+            });
+            unpacked.ok()?;
         }
-        Rows::new(selection.clone(), rows)
+        Some(rows)
     }
 }

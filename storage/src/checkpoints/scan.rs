@@ -165,7 +165,7 @@ impl Scan {
                             });
                             return Ok(());
                         }
-                        *owed_bytes += state_bytes;
+                        *owed_bytes += state_bytes.max(packed.len());
                     }
                     each(Seen::Actor { key: id.key, handled, faults, state, layout_hash });
                 }

@@ -55,16 +55,16 @@ const _: () = assert!(
 #[derive(Clone, Debug, Default)]
 pub struct Growth {
     pub usual_bytes: usize,
-    /// The types whose messages or replies may gain more.
-    pub of_types: Vec<(TypeId, usize)>,
+    /// The types whose messages or replies may gain more: the most in all, and for each of their bytes.
+    pub of_types: Vec<(TypeId, usize, usize)>,
 }
 
 impl Growth {
     #[inline]
     fn bytes_max(&self, header: &Header) -> usize {
         let of = || if header.is_for_dispatcher() { header.reply_type() } else { header.to().type_id };
-        let larger = self.of_types.iter().find(|(type_id, _)| type_id.is_type_of(of()));
-        larger.map_or(self.usual_bytes, |(_, bytes)| *bytes)
+        let larger = self.of_types.iter().find(|(type_id, ..)| type_id.is_type_of(of()));
+        larger.map_or(self.usual_bytes, |(_, most, for_each)| (*most).min(for_each * header.len()))
     }
 }
 

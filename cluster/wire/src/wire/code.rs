@@ -120,6 +120,8 @@ codes! {
     26 FaultOverflow "fault_overflow" => Fault, 422 fault, 5, Useless;
     /// A Python handler raised an exception.
     27 FaultException "fault_exception" => Fault, 422 fault, 5, Useless;
+    /// A state, a message or a handler's temporary values grew beyond their limit.
+    28 FaultTooLarge "fault_too_large" => Fault, 422 fault, 5, Useless;
 
     /// The node gave a code that this release does not know.
     64 Unknown "unknown" => Error, 409 conflict, 1, Unsafe;

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Code, Failed, Key64, REQUEST_BYTES_MAX};
 
-/// Bytes of a row to import before its state: key u64, handled u64, faults u32, all little-endian.
+/// Bytes of a row to import before its state: key u64, handled u64, faults u32, all little-endian. The state follows as
+/// `Packing::exported` writes it.
 pub const IMPORT_HEAD_BYTES: usize = 20;
 /// Bytes of an imported timer before its payload: see [`EditStep::Import`].
 pub const IMPORT_TIMER_BYTES: usize = 16;
@@ -58,7 +59,7 @@ pub enum EditStep {
         batch: u64,
         existing: Existing,
         /// Whether each row is followed by its actor's messages to itself: their number as a `u32`, and for each its due time
-        /// (`u64`, µs), its stamp (`u64`) and its payload.
+        /// (`u64`, µs), its stamp (`u64`) and its payload, which may be packed.
         has_timers: bool,
         /// Where the rows are from, for the audit log.
         source: String,

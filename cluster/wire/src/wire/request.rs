@@ -315,6 +315,8 @@ pub struct ActorType {
     /// Whether it was written in Python.
     pub is_python: bool,
     pub actors: u64,
+    /// The memory that they take.
+    pub memory_bytes: u64,
     pub handled: u64,
     pub faults: u64,
 }

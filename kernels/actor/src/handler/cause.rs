@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::actor::{Fault, FaultKind};
+use crate::heap::Excess;
 use crate::message::Reason;
 
 /// The place in an actor's source where a handler has faulted.
@@ -80,6 +81,7 @@ impl Causes {
             (Reason::FaultIndexOutOfBounds, _) => "index out of bounds",
             (Reason::FaultOverflow, 0) => "overflow",
             (Reason::FaultClampBounds, 0) => "clamp with reversed bounds",
+            (Reason::FaultTooLarge, check) => Excess::from_check(check)?.cause(),
             (_, 1..Site::UNKNOWN_CHECK) if reason.is_failed_check() => {
                 &self.checks.iter().find(|(at, _)| *at == site)?.1
             }

@@ -146,6 +146,20 @@ impl Journal {
         (self.large_count, self.has_shadow) = (0, false);
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.used == 0 && !self.has_shadow
+    }
+
+    /// Like [`Journal::undo`], for the state at the exposed address that the journal began with.
+    ///
+    /// # Safety
+    /// That state still exists, and nothing refers to it.
+    pub(crate) unsafe fn undo_in_place(&self) {
+        let state = std::ptr::with_exposed_provenance_mut(self.address);
+        // SAFETY: the caller's.
+        self.undo(unsafe { std::slice::from_raw_parts_mut(state, self.state_bytes) });
+    }
+
     /// Restores every saved byte to its oldest saved value.
     #[cold]
     pub(crate) fn undo(&self, state: &mut [Byte]) {

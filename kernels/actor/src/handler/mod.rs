@@ -8,6 +8,8 @@ pub mod arith;
 pub mod asker;
 pub mod cause;
 pub mod event;
+#[doc(hidden)]
+pub mod heap;
 pub(crate) mod journal;
 pub mod log_line;
 #[doc(hidden)]

@@ -7,6 +7,7 @@ mod encoded;
 
 use std::sync::Arc;
 
+use super::heap::Heap;
 use super::journal::Journal;
 use crate::actor::{Actor, MessageOf};
 use crate::asker::{self, TRAILER_BYTES};
@@ -188,6 +189,8 @@ pub struct Outbox {
     pub logged: Vec<LogLine>,
     /// The journal, for handlers that use one. It is taken out while they run.
     pub(crate) journal: Option<Box<Journal>>,
+    /// The memory of growing texts and collections.
+    pub heap: Heap,
 
     /// Replies that were dropped because the message was not an ask, or already had a reply.
     pub replies_unasked: u64,
@@ -229,6 +232,7 @@ impl Outbox {
             led_to: Vec::new(),
             logged: Vec::new(),
             journal: None,
+            heap: Heap::default(),
             replies_unasked: 0,
             dead: 0,
         }
@@ -241,6 +245,14 @@ impl Outbox {
     /// Packs the large messages and replies of these types, and limits the output of a handler for the slots that they need.
     pub fn with_types(self, registry: Arc<Registry>, slot_bytes_min: u32) -> Outbox {
         Outbox { outputs_max: outputs_max(registry.slot_bytes(slot_bytes_min) as usize), registry, ..self }
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    pub(crate) fn registry_and_heap(&mut self) -> (&Registry, &mut Heap) {
+        (&self.registry, &mut self.heap)
     }
 
     /// Returns whether the running handler is within its limit of messages and events. Each of them has taken a stamp, and a packed

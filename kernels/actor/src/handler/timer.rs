@@ -15,7 +15,7 @@ use crate::id::reserved::FAILED_TIMERS;
 pub use crate::id::reserved::TIMERS;
 use crate::id::{ActorId, Key, TypeId};
 use crate::plain::Plain;
-use crate::schema::{self, Field, Schema, Type};
+use crate::schema::{self, Schema};
 
 /// A timer; all zeros mean none. It is plain data, like an [`ActorId`], so the search for the [askers](crate::asker) in a value
 /// finds it too.
@@ -121,28 +121,12 @@ pub fn fail<S: Plain, M: Plain>(state: &mut S, message: &M) {
 #[doc(hidden)]
 pub fn fail_encoded(schema: &Schema, state: &mut [u8], message: &[u8]) {
     let id_at = |bytes: &[u8], at: usize| ActorId::from_bytes(&bytes[at..]).expect("a value contains its fields");
-    let timers: Vec<ActorId> =
-        id_offsets(&schema.message, message, 0).into_iter().map(|at| id_at(message, at)).collect();
-    for at in id_offsets(&schema.state, state, 0) {
+    let timers: Vec<ActorId> = schema.message.id_offsets(message).into_iter().map(|at| id_at(message, at)).collect();
+    for at in schema.state.id_offsets(state) {
         let place = id_at(state, at);
         if timers.iter().any(|timer| holds(place, *timer)) {
             state[at..][..ActorId::SIZE].copy_from_slice(&ActorId::new(FAILED_TIMERS, place.key).to_bytes());
         }
-    }
-}
-
-/// Returns the offsets of the ids, askers and timers in the valid value that starts at `at`.
-fn id_offsets(ty: &Type, bytes: &[u8], at: usize) -> Vec<usize> {
-    let all =
-        |fields: &[Field]| fields.iter().flat_map(|of| id_offsets(&of.ty, bytes, at + of.offset as usize)).collect();
-    match ty {
-        Type::ActorId => vec![at],
-        Type::Array(item, length) if item.scalar().is_none() => {
-            (0..*length as usize).flat_map(|index| id_offsets(item, bytes, at + index * item.size())).collect()
-        }
-        Type::Struct(of) => all(&of.fields),
-        Type::Enum(of) => all(&of.variants[u32::from_bytes(&bytes[at..]).expect("an enum has a tag") as usize].fields),
-        _ => Vec::new(),
     }
 }
 

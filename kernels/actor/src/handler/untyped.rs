@@ -12,6 +12,7 @@ use std::slice::{from_raw_parts, from_raw_parts_mut};
 
 use serde::{Deserialize, Serialize};
 
+use super::heap::{Buffer, Plan, services as heap};
 use super::outbox::Encoded;
 use super::random::Dice;
 use crate::asker::{self, is_waiting};
@@ -22,7 +23,9 @@ use crate::message::Header;
 use crate::outbox::{Outbox, RunFlags};
 use crate::plain::Plain;
 use crate::queue::Streak;
-use crate::registry::{Run, RunResult};
+use crate::registry::{ActorType, Run, RunResult};
+use crate::schema::growing::{Handle, Widths};
+use crate::schema::packed::payload::Codec;
 use crate::timer;
 
 /// One run of a handler. It is on the handler's stack, which writes the first four fields and zeroes `progress`.
@@ -71,6 +74,8 @@ pub enum Askers {
     Fields(Vec<(u32, Askers)>),
     /// Each item of an array.
     Items { item: Box<Askers>, item_bytes: u32, length: u32 },
+    /// Each item of a list, or each value of a dict.
+    Buffer { item: Box<Askers>, widths: Widths },
     /// One entry for each tag of an enum.
     Variants(Vec<Askers>),
 }
@@ -97,6 +102,11 @@ impl Askers {
                 Askers::Items { item, item_bytes, length } => {
                     (0..*length).for_each(|index| item.each_place(value.add((index * item_bytes) as usize), see));
                 }
+                Askers::Buffer { item, widths } => {
+                    let is_dict = widths.1 > 0;
+                    let buffer = Buffer::with_widths(*widths, is_dict, value.cast::<Handle>().read());
+                    buffer.runs().flatten().for_each(|slot| item.each_place(buffer.item(is_dict.into(), slot), see));
+                }
                 Askers::Variants(variants) => variants[value.cast::<u32>().read() as usize].each_place(value, see),
             }
         }
@@ -110,6 +120,16 @@ impl Askers {
             Askers::Fields(fields) => fields.iter().for_each(|(at, of)| of.each_in(from(*at), see)),
             Askers::Items { item, item_bytes, length } => {
                 (0..*length).for_each(|index| item.each_in(from(index * item_bytes), see));
+            }
+            Askers::Buffer { item, widths } => {
+                let handle = bytes.get(..Handle::BYTES).map(Handle::read);
+                let Some(Handle { at, len, room }) = handle.filter(|it| it.end_within(*widths, bytes.len()).is_some())
+                else {
+                    return;
+                };
+                let (column, width) = if widths.1 > 0 { (1, widths.1) } else { (0, widths.0) };
+                let start = at as usize + widths.column_at(column, room as usize);
+                (0..len as usize).for_each(|slot| item.each_in(&bytes[start + slot * width..], see));
             }
             Askers::Variants(variants) => {
                 if let Some(variant) = u32::from_bytes(bytes).and_then(|tag| variants.get(tag as usize)) {
@@ -157,17 +177,26 @@ pub struct Layout {
     pub message_askers: Askers,
     /// Whether some of those are timers, which can cancel the message.
     pub messages_have_timers: bool,
+    pub state_grows: bool,
+    pub messages_grow: bool,
+    pub replies_grow: bool,
+    /// The types that the handler passes to the services of the heap.
+    pub plans: Vec<Plan>,
 }
 
 impl Layout {
     /// Returns whether a message is only its fields, so that it can be sent through [`Service::ReserveTell`].
     pub fn has_plain_messages(&self) -> bool {
-        self.key_bytes == 0 && self.message_askers.is_empty()
+        self.key_bytes == 0 && self.message_askers.is_empty() && !self.messages_grow
     }
 
     /// Returns whether a handler that takes no asker can run without [`Service::RunGuarded`].
     pub fn is_plain(&self) -> bool {
         self.has_plain_messages() && self.state_askers.is_empty()
+    }
+
+    fn replies(&self) -> (TypeId, fn(&ActorType) -> &Codec, bool) {
+        (self.type_id, |of| &of.replies, self.replies_grow)
     }
 
     /// Gives the timers of a valid message another type in a valid state.
@@ -241,6 +270,18 @@ services! {
     Save32 => save::<32>,
     Save => save_bytes,
     UndoJournal => undo_journal,
+    RunWithHeap => heap::run,
+    UndoHeap => heap::undo,
+    Release => heap::release,
+    CopyBuffers => heap::copy,
+    Insert => heap::insert,
+    Add => heap::add,
+    Remove => heap::remove,
+    Find => heap::find,
+    SlotAt => heap::slot_at,
+    Append => heap::append,
+    Compare => heap::compare,
+    Search => heap::search,
     Copy => copy,
     Zero => zero,
     Equal => equal,
@@ -259,7 +300,7 @@ services! {
 }
 
 /// Runs `handler` on a valid message, with the checks of keys, askers and timers that `registry::run` makes.
-unsafe extern "C" fn run_guarded(
+pub(crate) unsafe extern "C" fn run_guarded(
     state: *mut u8,
     message: NonNull<Header>,
     number: u64,
@@ -329,7 +370,7 @@ unsafe extern "C" fn send(
     sending: Sending,
     delay_us: u64,
     own: &Layout,
-) {
+) -> RunResult {
     // SAFETY: see the module.
     let ((header, outbox), askers, payload) =
         unsafe { (frame.parts(), of.message_askers.waiting(payload), from_raw_parts_mut(payload, of.payload_bytes)) };
@@ -348,12 +389,16 @@ unsafe extern "C" fn send(
     if to.type_id == of.type_id {
         payload[of.message_bytes..][..text.len()].copy_from_slice(text);
     }
-    let message = Encoded { of: of.type_id, payload: (&*payload).into(), askers };
-    match sending {
-        Sending::Now => outbox.send_encoded(header.to(), to, message),
-        Sending::Later => outbox.send_after(delay_us, header.to(), to, message),
-        Sending::Forward => outbox.hand_on(header, to, message),
-    }
+    let deliver = |outbox: &mut Outbox, payload: &[u8]| {
+        let message = Encoded { of: of.type_id, payload: payload.into(), askers };
+        match sending {
+            Sending::Now => outbox.send_encoded(header.to(), to, message),
+            Sending::Later => outbox.send_after(delay_us, header.to(), to, message),
+            Sending::Forward => outbox.hand_on(header, to, message),
+        }
+    };
+    // SAFETY: as above.
+    unsafe { outbox.with_packed((of.type_id, |of| &of.messages, of.messages_grow), payload, deliver) }
 }
 
 /// Returns the room for a reply, or null if it must be given to [`reply`].
@@ -361,27 +406,45 @@ unsafe extern "C" fn reserve_reply(header: &Header, outbox: &mut Outbox, bytes: 
     outbox.reserve_reply(header, bytes).unwrap_or_default()
 }
 
-unsafe extern "C" fn reply(header: &Header, outbox: &mut Outbox, reply: *const u8, bytes: usize) {
+unsafe extern "C" fn reply(frame: &mut Frame, own: &Layout, reply: *const u8, bytes: usize) -> RunResult {
     // SAFETY: see the module.
-    outbox.reply_encoded(header, unsafe { from_raw_parts(reply, bytes) });
+    unsafe {
+        let ((header, outbox), reply) = (frame.parts(), from_raw_parts(reply, bytes));
+        outbox.with_packed(own.replies(), reply, |outbox, reply| outbox.reply_encoded(header, reply))
+    }
 }
 
 unsafe extern "C" fn take_asker(header: &Header, outbox: &mut Outbox, asker: &mut MaybeUninit<ActorId>) {
     asker.write(outbox.take_asker(header));
 }
 
-unsafe extern "C" fn answer(frame: &mut Frame, key: u64, type_id: u64, asked: u64, reply: *const u8, bytes: usize) {
+unsafe extern "C" fn answer(
+    frame: &mut Frame,
+    key: u64,
+    type_id: u64,
+    asked: &Layout,
+    reply: *const u8,
+    bytes: usize,
+) -> RunResult {
     // SAFETY: see the module.
-    let ((header, outbox), reply) = unsafe { (frame.parts(), from_raw_parts(reply, bytes)) };
-    outbox.serve(header.to(), id(key, type_id), TypeId(asked as u32), reply);
+    unsafe {
+        let ((header, outbox), reply) = (frame.parts(), from_raw_parts(reply, bytes));
+        let deliver =
+            |outbox: &mut Outbox, reply: &[u8]| outbox.serve(header.to(), id(key, type_id), asked.type_id, reply);
+        outbox.with_packed(asked.replies(), reply, deliver)
+    }
 }
 
-unsafe extern "C" fn emit(frame: &mut Frame, own: &Layout, value: *const u8, bytes: usize) {
+unsafe extern "C" fn emit(frame: &mut Frame, own: &Layout, value: *const u8, bytes: usize) -> RunResult {
     // SAFETY: see the module. A state is followed by its key.
     let ((header, outbox), value, key) = unsafe {
         (frame.parts(), from_raw_parts(value, bytes), from_raw_parts(frame.state.add(own.state_bytes), own.key_bytes))
     };
-    outbox.emit_encoded(header.to(), value, key, Form::split(frame.number).1);
+    let form = Form::split(frame.number).1;
+    // SAFETY: as above.
+    unsafe {
+        outbox.with_packed(own.replies(), value, |outbox, value| outbox.emit_encoded(header.to(), value, key, form))
+    }
 }
 
 extern "C" fn own_type(header: &Header, outbox: &Outbox) -> u64 {
@@ -392,11 +455,16 @@ extern "C" fn sender_type(header: &Header, outbox: &Outbox) -> u64 {
     outbox.without_mark(header.from()).type_id.0.into()
 }
 
-unsafe extern "C" fn random(frame: &mut Frame, payload_bytes: usize) -> u64 {
+unsafe extern "C" fn random(frame: &mut Frame, of: &Layout) -> u64 {
     // SAFETY: see the module. The payload follows the header until the run ends, and the frame ends with it.
     unsafe {
         if !std::mem::replace(&mut frame.progress.has_dice, true) {
-            frame.dice.write(Dice::new(frame.number, from_raw_parts(frame.header.add(1).cast(), payload_bytes)));
+            // A message that grows contains addresses once it is unpacked.
+            let plain = || from_raw_parts(frame.header.add(1).cast(), of.payload_bytes);
+            frame.dice.write(Dice::new(
+                frame.number,
+                if of.messages_grow { frame.parts().1.heap.message() } else { plain() },
+            ));
         }
         frame.dice.assume_init_mut().draw((*frame.header).to())
     }

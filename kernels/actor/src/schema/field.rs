@@ -6,7 +6,7 @@ use serde::de::Error as _;
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Type, nested};
+use super::{Out, Type, nested};
 
 /// A field of a struct or of an enum's variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct Field {
     pub offset: u32,
     /// The field's type.
     pub ty: Type,
-    /// The bytes of its declared default, without the zeros at their end.
+    /// The bytes of its declared default, without the zeros at their end. A default that grows keeps them, and its tail.
     pub default: Option<Vec<u8>>,
 }
 
@@ -33,8 +33,13 @@ impl Field {
     }
 
     /// Writes the field's default, or else the [initial value](Type::initial) of its type. `zeros` starts at the field.
-    pub fn write_initial(&self, zeros: &mut [u8]) {
+    pub fn write_initial(&self, zeros: &mut Out<'_>) {
         match &self.default {
+            Some(default) if self.ty.grows() => {
+                if self.ty.accepts(default) {
+                    zeros.put_copy(&self.ty, default);
+                }
+            }
             Some(default) => {
                 let length = default.len().min(self.ty.size());
                 zeros[..length].copy_from_slice(&default[..length]);
@@ -48,7 +53,7 @@ impl Type {
     /// Returns the value in a new actor: fields have their defaults, and everything else is zero.
     pub fn initial(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.size()];
-        self.write_initial(&mut bytes);
+        self.write_initial(&mut Out::new(&mut bytes));
         bytes
     }
 
@@ -60,16 +65,16 @@ impl Type {
         }
     }
 
-    pub(super) fn write_initial(&self, zeros: &mut [u8]) {
+    pub(super) fn write_initial(&self, zeros: &mut Out<'_>) {
         match self {
             Type::Array(item, length) if item.has_defaults() => {
                 for index in 0..*length as usize {
-                    item.write_initial(&mut zeros[index * item.size()..]);
+                    item.write_initial(&mut zeros.at(index * item.size()));
                 }
             }
             _ => {
                 for field in self.initial_fields() {
-                    field.write_initial(&mut zeros[field.offset as usize..]);
+                    field.write_initial(&mut zeros.at(field.offset as usize));
                 }
             }
         }

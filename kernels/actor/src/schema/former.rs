@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use crate::asker::TRAILER_BYTES;
 use crate::carry::{Direction, GONE, Misfit, depends_on_values, lost, refuses_every_value};
 use crate::id::{KeyType, unpadded};
+use crate::message::VALUE_BYTES_MAX;
 use crate::plain::Plain;
 use crate::registry::ActorType;
 use crate::schema::lineage::{NEEDS_DEFAULTS, first_required, upgraded};
 use crate::schema::packed::{Packing, Stored, payload};
-use crate::schema::{Field, Schema, Type};
+use crate::schema::{Field, Out, Schema, Type};
 use crate::stack;
 
 /// A version as its module declares it: the types that differed in it, each with an optional conversion function.
@@ -253,43 +254,61 @@ pub struct Version {
     message: Vec<Step>,
     /// From the present reply to that of this version.
     reply: Vec<Step>,
-    /// The present state and message.
-    now: [Frame; 2],
     present: Arc<Schema>,
     /// The [view](super::lineage) of a layout that a deploy has replaced. Its steps lead directly to the present layout.
     view: Option<Box<Schema>>,
 }
 
-/// How a state or a message divides into its fields and its key.
-#[derive(Clone, Copy)]
-struct Frame {
-    key: KeyType,
-    fields_bytes: usize,
-    bytes: usize,
+/// Converts the fields of a value of the type `from` to the type `to`, and carries its key over. Each type comes with its key.
+fn convert_keyed(
+    from: (&Type, KeyType),
+    to: (&Type, KeyType),
+    steps: &[Step],
+    value: &[u8],
+) -> Result<Vec<u8>, NotConverted> {
+    let ((of, key), (to, to_key)) = (from, to);
+    let fields_bytes = of.key_at(key).unwrap_or(of.size());
+    let no_value = || NotConverted::NoValue(of.name());
+    let key = unpadded(value.get(fields_bytes..of.size()).ok_or_else(no_value)?);
+    let mut converted = run(steps, if of.grows() { value } else { &value[..fields_bytes] })?;
+    let Some(key_at) = to.key_at(to_key) else { return Ok(converted) };
+    if key.len() > to_key.bytes() {
+        return Err(NotConverted::LongKey(to_key));
+    }
+    if to.grows() {
+        // The key precedes the tail.
+        let fields = std::mem::replace(&mut converted, vec![0; to.size()]);
+        if steps.is_empty() && !of.accepts(&fields) {
+            return Err(no_value());
+        }
+        let mut out = Out::new(&mut converted);
+        out.put_copy(to, &fields);
+        out.check().map_err(|why| NotConverted::Value { path: to.name(), why: format!("is too large: {why}") })?;
+    } else {
+        converted.resize(to.size(), 0);
+    }
+    converted[key_at..][..key.len()].copy_from_slice(key);
+    Ok(converted)
 }
 
-impl Frame {
-    fn of(ty: &Type, key: KeyType) -> Frame {
-        Frame { key, fields_bytes: ty.key_at(key).unwrap_or(ty.size()), bytes: ty.size() }
+/// Converts a message of the schema `from` to `to`, and keeps its trailer.
+fn convert_message(from: &Schema, to: &Schema, steps: &[Step], message: &[u8]) -> Result<Vec<u8>, NotConverted> {
+    let (value, trailer) = split(&from.message, message)?;
+    if trailer.len() > TRAILER_BYTES {
+        return Err(NotConverted::NoValue(from.message.name()));
     }
+    let converted = convert_keyed((&from.message, from.key_type()), (&to.message, to.key_type()), steps, &value)?;
+    packed(&to.message, &converted, trailer)
+}
 
-    /// Converts the fields of a value of the type `of`, and carries its key and the bytes after it over.
-    fn convert(self, to: Frame, steps: &[Step], of: &Type, bytes: &[u8]) -> Result<Vec<u8>, NotConverted> {
-        let parts = bytes.split_at_checked(self.bytes).filter(|(_, behind)| behind.len() <= TRAILER_BYTES);
-        let (value, behind) = parts.ok_or_else(|| NotConverted::NoValue(of.name()))?;
-        let (fields, key) = value.split_at(self.fields_bytes);
-        let mut converted = run(steps, fields)?;
-        if to.key.is_stored() {
-            let key = unpadded(key);
-            if key.len() > to.key.bytes() {
-                return Err(NotConverted::LongKey(to.key));
-            }
-            converted.extend_from_slice(key);
-            converted.resize(to.bytes, 0);
-        }
-        converted.extend_from_slice(behind);
-        Ok(converted)
+/// Packs a converted message or reply, and appends its trailer.
+fn packed(of: &Type, value: &[u8], trailer: &[u8]) -> Result<Vec<u8>, NotConverted> {
+    let packed = payload::pack(of, value);
+    if of.grows() && packed.len() > VALUE_BYTES_MAX {
+        let why = format!("would take {} bytes, and the limit is {VALUE_BYTES_MAX}", packed.len());
+        return Err(NotConverted::Value { path: of.name(), why });
     }
+    Ok([&packed, trailer].concat())
 }
 
 impl Version {
@@ -300,7 +319,6 @@ impl Version {
         let mut versions: Vec<Version> = Vec::new();
         // For each part, the nearest later version that has it.
         let mut later = [None; 3];
-        let now = [&schema.state, &schema.message].map(|ty| Frame::of(ty, schema.key_type()));
         let present = Arc::new(schema.clone());
         for former in formers {
             let mut named = |step: Option<Step>, part: Part| {
@@ -339,7 +357,6 @@ impl Version {
                 state,
                 message,
                 reply,
-                now,
                 present: present.clone(),
                 view: None,
             });
@@ -361,7 +378,6 @@ impl Version {
             state: needed(Step::by_names(view.state.clone(), fields.state)),
             message: needed(Step::by_names(view.message.clone(), fields.message)),
             reply: needed(Step::back(fields.reply, view.reply.clone())),
-            now: [&now.state, &now.message].map(|ty| Frame::of(ty, now.key_type())),
             present: Arc::new(now.clone()),
             view: Some(Box::new(view)),
         }
@@ -397,7 +413,7 @@ impl Version {
     /// Returns whether the conversion of a state can fail because of its values.
     #[doc(hidden)]
     pub fn may_refuse_states(&self) -> bool {
-        self.state.iter().any(|step| depends_on_values(&step.from, &step.to))
+        self.state.iter().any(|step| step.to.grows() || depends_on_values(&step.from, &step.to))
     }
 
     /// Returns this version's fields, under their present names if those are known.
@@ -412,7 +428,7 @@ impl Version {
 
     /// If a conversion by field names would lose data, describes that data and the missing conversion function.
     pub(crate) fn lost(&self) -> Option<(String, String)> {
-        let (was, is) = (self.schema.key_type(), self.now[0].key);
+        let (was, is) = (self.schema.key_type(), self.present.key_type());
         if was.is_stored() && !is.holds(was) {
             let remedy = format!("`key = {was}` again, and import the actors into a new type");
             return Some((format!("its keys were {was} and are {is}"), remedy));
@@ -440,11 +456,11 @@ impl Version {
     /// # Errors
     /// If the bytes are not such a state, or the conversion panics.
     pub fn state(&self, state: &[u8]) -> Result<Vec<u8>, NotConverted> {
-        let (of, now) = (&self.schema.state, self.now[0]);
-        if !now.key.is_stored() {
+        let now = (&self.present.state, self.present.key_type());
+        if !now.1.is_stored() {
             return run(&self.state, state);
         }
-        Frame::of(of, self.schema.key_type()).convert(now, &self.state, of, state.get(..of.size()).unwrap_or_default())
+        convert_keyed((&self.schema.state, self.schema.key_type()), now, &self.state, state)
     }
 
     /// Like [`Version::state`], for the state in a record.
@@ -459,10 +475,7 @@ impl Version {
     /// # Errors
     /// As [`Version::state`].
     pub fn message(&self, message: &[u8]) -> Result<Vec<u8>, NotConverted> {
-        let of = &self.schema.message;
-        let message = unpacked(of, message)?;
-        let converted = Frame::of(of, self.schema.key_type()).convert(self.now[1], &self.message, of, &message)?;
-        Ok(payload::packed(&self.present.message, converted))
+        convert_message(&self.schema, &self.present, &self.message, message)
     }
 
     /// Converts a reply back to this version.
@@ -490,11 +503,8 @@ impl Version {
 
     /// Converts a reply of the layout `of` to this version, and keeps the bytes that follow it, such as the asker.
     fn reply_by(&self, steps: &[Step], of: &Type, reply: &[u8]) -> Result<Vec<u8>, NotConverted> {
-        let reply = unpacked(of, reply)?;
-        let (value, behind) = reply.split_at_checked(of.size()).ok_or_else(|| NotConverted::NoValue(of.name()))?;
-        let mut converted = run(steps, value)?;
-        converted.extend_from_slice(behind);
-        Ok(payload::packed(&self.schema.reply, converted))
+        let (value, trailer) = split(of, reply)?;
+        packed(&self.schema.reply, &run(steps, &value)?, trailer)
     }
 
     /// Converts a reply of this version to the layout of a later one, by the names of its fields.
@@ -508,8 +518,8 @@ impl Version {
         }
         let needs_defaults = self.view.as_ref().is_none_or(|view| view.name == NEEDS_DEFAULTS);
         let step = if needs_defaults { Step::back } else { Step::by_names };
-        let converted = step(self.fields().reply, later.clone()).run(&unpacked(&self.schema.reply, reply)?)?;
-        Ok(payload::packed(later, converted))
+        let converted = step(self.fields().reply, later.clone()).run(&split(&self.schema.reply, reply)?.0)?;
+        packed(later, &converted, &[])
     }
 
     /// Returns whether converting a message may change more than its layout: a function takes part, or it loses or renames something.
@@ -525,10 +535,7 @@ impl Version {
     /// As [`Version::state`]. Also if a part of it has no counterpart.
     pub fn message_for_then(&self, message: &[u8], now: &Schema) -> Result<Vec<u8>, NotConverted> {
         let step = Step::by_names(without_key(now).message, self.fields().message);
-        let then = &self.schema;
-        let to = Frame::of(&then.message, then.key_type());
-        let converted = self.now[1].convert(to, &[step], &now.message, &unpacked(&now.message, message)?)?;
-        Ok(payload::packed(&then.message, converted))
+        convert_message(now, &self.schema, &[step], message)
     }
 }
 
@@ -546,8 +553,8 @@ fn has_same_names(ty: &Type, view: &Type) -> bool {
     }
 }
 
-fn unpacked<'a>(of: &Type, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, NotConverted> {
-    payload::unpack(of, bytes).map_err(|_| NotConverted::NoValue(of.name()))
+fn split<'a>(of: &Type, bytes: &'a [u8]) -> Result<(Cow<'a, [u8]>, &'a [u8]), NotConverted> {
+    payload::split(of, bytes).map_err(|_| NotConverted::NoValue(of.name()))
 }
 
 fn run(steps: &[Step], bytes: &[u8]) -> Result<Vec<u8>, NotConverted> {

@@ -4,7 +4,8 @@
 //! that are `None`. Idempotency keys and producers store its hashes, so **it must never change**. Types that [convert](super::carry)
 //! into each other share an encoding: a decimal means its text, a date its midnight, and a set a map to `true`.
 
-use super::{Collection, Field, Scalar, ScalarValue, Schema, Shape, Type};
+use super::growing::string_at;
+use super::{Collection, Field, Out, Scalar, ScalarValue, Schema, Shape, Type};
 use crate::carry::carry;
 use crate::decimal::Decimal;
 use crate::id::{ActorId, unpadded};
@@ -23,20 +24,30 @@ impl Schema {
     #[doc(hidden)]
     pub fn write_meaning_as_in(&self, then: &Schema, message: &[u8], out: &mut Vec<u8>) {
         let message = &*super::packed::payload::unpack(&self.message, message).unwrap_or(message.into());
-        if message.len() != self.message.size() || !self.message.accepts(message) {
+        if message.len() != self.message.size() && !self.message.grows() || !self.message.accepts(message) {
             return write_bytes(message, out);
         }
         write(&self.message, &then.message, message, out);
         if let Some(at) = self.message.key_at(self.key_type())
             && then.key_type().is_stored()
         {
-            write_bytes(unpadded(&message[at..]), out);
+            write_bytes(unpadded(&message[at..self.message.size()]), out);
         }
     }
 }
 
+impl Type {
+    /// Returns bytes that are equal for two valid values of this type exactly if the values are equal.
+    #[doc(hidden)]
+    pub fn meaning(&self, bytes: &[u8]) -> Vec<u8> {
+        let mut meaning = Vec::new();
+        write(self, self, bytes, &mut meaning);
+        meaning
+    }
+}
+
 /// Appends a valid value of the type `ty`, which was `then` before.
-pub(super) fn write(ty: &Type, then: &Type, bytes: &[u8], out: &mut Vec<u8>) {
+fn write(ty: &Type, then: &Type, bytes: &[u8], out: &mut Vec<u8>) {
     if !std::ptr::eq(ty, then)
         && has_other_encoding(ty, then)
         && let Some(original) = carry(ty, then, bytes)
@@ -54,6 +65,7 @@ pub(super) fn write(ty: &Type, then: &Type, bytes: &[u8], out: &mut Vec<u8>) {
         }
         Shape::Time(_) => write_scalar(Scalar::I64, then, bytes, out),
         Shape::Text(capacity) => write_bytes(unpadded(&bytes[..capacity]), out),
+        Shape::String => write_bytes(string_at(bytes), out),
         Shape::ActorId => {
             let id = ActorId::from_bytes(&bytes[..ty.size()]).expect("any bytes are an id");
             out.extend(id.type_id.0.to_le_bytes());
@@ -95,16 +107,16 @@ fn has_other_encoding(ty: &Type, then: &Type) -> bool {
 }
 
 fn is_initial(field: &Field, value: &[u8]) -> bool {
-    let mut initial = vec![0; value.len()];
-    field.write_initial(&mut initial);
-    initial == value
+    let mut initial = vec![0; field.ty.size()];
+    field.write_initial(&mut Out::new(&mut initial));
+    if field.ty.grows() { field.ty.meaning(&initial) == field.ty.meaning(value) } else { value.starts_with(&initial) }
 }
 
 fn write_fields(fields: &[Field], then: &[Field], bytes: &[u8], out: &mut Vec<u8>) {
     let mut by_name: Vec<&Field> = fields.iter().collect();
     by_name.sort_unstable_by_key(|field| &field.name);
     for field in by_name {
-        let value = &bytes[field.offset as usize..][..field.ty.size()];
+        let value = &bytes[field.offset as usize..];
         let former = then.iter().find(|former| former.name == field.name);
         let is_added = former.is_none() && is_initial(field, value);
         let is_none = field.ty.is_option() && tag(value) == 0;
@@ -124,7 +136,7 @@ fn write_collection(collection: &Collection, then: &Type, bytes: &[u8], out: &mu
         Shape::Map(former) | Shape::Set(former) => (former.columns, false),
         _ => (Vec::new(), false),
     };
-    let is_ordered = was_ring || collection.head_at.is_some();
+    let is_ordered = was_ring || !collection.is_keyed();
     let was_pairs = was_ring && collection.is_map();
     let mut entries = Vec::new();
     for slot in collection.slots(bytes) {
@@ -134,7 +146,7 @@ fn write_collection(collection: &Collection, then: &Type, bytes: &[u8], out: &mu
             if was_pairs {
                 write_bytes(column.to_string().as_bytes(), &mut entry);
             }
-            write(ty, then, &bytes[collection.offset(column, slot)..], &mut entry);
+            write(ty, then, &bytes[collection.offset(bytes, column, slot)..], &mut entry);
         }
         if was_pairs {
             write_bytes(&[], &mut entry);

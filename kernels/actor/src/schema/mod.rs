@@ -3,6 +3,7 @@
 pub mod carry;
 mod field;
 pub mod former;
+pub mod growing;
 mod hash;
 pub mod json;
 mod key;
@@ -22,8 +23,10 @@ use std::cell::Cell;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::id::{ActorId, TypeId};
+use growing::Handle;
 
 pub use field::Field;
+pub use growing::Out;
 pub use scalar::{Scalar, ScalarValue};
 pub use shape::{Collection, Shape};
 
@@ -76,7 +79,7 @@ pub enum Type {
     ActorId,
     /// An array: the type of its items, and its length.
     Array(#[serde(deserialize_with = "nested")] Box<Type>, u32),
-    /// A struct, a tuple, a `Text`, a collection, a `Decimal` or a time.
+    /// A struct, a tuple, a text, a collection, a `Decimal` or a time.
     Struct(Struct),
     /// An enum, an `Option` or a `Result`.
     Enum(Enum),
@@ -186,7 +189,7 @@ impl Type {
         }
     }
 
-    /// Returns the size of a value in bytes, including padding.
+    /// Returns the size of a value in bytes, including padding. A value that [grows](Type::grows) also has a tail.
     pub fn size(&self) -> usize {
         match self {
             Type::Array(item, length) => item.size() * *length as usize,
@@ -201,17 +204,34 @@ impl Type {
         if let Type::Struct(s) = self { &s.fields } else { &[] }
     }
 
-    /// Returns whether these bytes can be decoded: every bool is 0 or 1, and every tag names a variant.
+    /// Returns whether these bytes can be decoded: every bool is 0 or 1, every tag names a variant, and all [buffers](growing) fit
+    /// into the tail.
     pub fn accepts(&self, bytes: &[u8]) -> bool {
+        bytes.len().checked_sub(self.size()).is_some_and(|mut tail_left| self.accepts_part(bytes, &mut tail_left))
+    }
+
+    /// Handles could share a buffer. Counting all of them against the tail bounds the time that any reader takes.
+    fn accepts_part(&self, bytes: &[u8], tail_left: &mut usize) -> bool {
         if bytes.len() < self.size() {
             return false;
         }
-        let fields_accept =
-            |fields: &[Field]| fields.iter().all(|field| field.ty.accepts(&bytes[field.offset as usize..]));
+        let mut fields_accept = |fields: &[Field]| {
+            fields.iter().all(|field| field.ty.accepts_part(&bytes[field.offset as usize..], tail_left))
+        };
         match self {
             Type::Bool => bytes[0] <= 1,
-            Type::Array(item, length) => {
-                item.accepts_any() || (0..*length as usize).all(|i| item.accepts(&bytes[i * item.size()..]))
+            Type::Array(item, length) => item.accepts_items(*length, bytes, tail_left),
+            Type::Struct(s) if s.is_handle() => {
+                let (handle, widths) = (Handle::read(bytes), s.widths());
+                let buffer_bytes = widths.buffer_bytes(handle.len as usize).max(handle.len as usize);
+                let Some(left) = handle.end_within(widths, bytes.len()).and(tail_left.checked_sub(buffer_bytes)) else {
+                    return false;
+                };
+                *tail_left = left;
+                s.columns().enumerate().all(|(column, item)| {
+                    let at = handle.at as usize + widths.column_at(column, handle.room as usize);
+                    item.accepts_items(handle.len, &bytes[at..], tail_left)
+                })
             }
             Type::Struct(s) => fields_accept(&s.fields),
             Type::Enum(e) => {
@@ -222,9 +242,50 @@ impl Type {
         }
     }
 
+    fn accepts_items(&self, count: u32, bytes: &[u8], tail_left: &mut usize) -> bool {
+        self.accepts_any() || (0..count as usize).all(|i| self.accepts_part(&bytes[i * self.size()..], tail_left))
+    }
+
+    /// Returns the offsets of the ids, askers and timers in a valid value.
+    #[doc(hidden)]
+    pub fn id_offsets(&self, bytes: &[u8]) -> Vec<usize> {
+        let mut offsets = Vec::new();
+        self.add_id_offsets(bytes, 0, &mut offsets);
+        offsets
+    }
+
+    fn add_id_offsets(&self, bytes: &[u8], at: usize, offsets: &mut Vec<usize>) {
+        let mut items = |item: &Type, start: usize, count: u32| {
+            for index in (0..count as usize).take_while(|_| item.scalar().is_none()) {
+                item.add_id_offsets(bytes, start + index * item.size(), offsets);
+            }
+        };
+        let fields = match self {
+            Type::ActorId => return offsets.push(at),
+            Type::Array(item, length) => return items(item, at, *length),
+            Type::Struct(of) if of.is_handle() => {
+                let Handle { at: distance, len, room } = Handle::read(&bytes[at..]);
+                for (column, item) in of.columns().enumerate() {
+                    items(item, at + distance as usize + of.widths().column_at(column, room as usize), len);
+                }
+                return;
+            }
+            Type::Struct(of) => &of.fields,
+            Type::Enum(of) => {
+                let tag = u32::from_le_bytes(*bytes[at..].first_chunk().expect("an enum has a tag"));
+                &of.variants[tag as usize].fields
+            }
+            _ => return,
+        };
+        for field in fields {
+            field.ty.add_id_offsets(bytes, at + field.offset as usize, offsets);
+        }
+    }
+
     fn accepts_any(&self) -> bool {
         match self {
             Type::Bool | Type::Enum(_) => false,
+            Type::Struct(of) if of.is_handle() => false,
             Type::Array(item, _) => item.accepts_any(),
             _ => self.fields().iter().all(|field| field.ty.accepts_any()),
         }

@@ -2,8 +2,11 @@
 //!
 //! A stored [`Type`] describes `Text`, `Ring`, `Map`, `Set`, tuples and `Option` as structs and enums with reserved names, which no
 //! user-defined type can have. `Decimal` and the time types have a reserved field name. Only this module interprets those names.
+//! The [growing](super::growing) types have the shapes of their counterparts with a capacity, except for `String`.
 
+use super::growing::{Handle, Out, TooLarge, Widths};
 use super::{Enum, Field, HELD, Scalar, Struct, Type};
+use crate::registry::STATE_BYTES_MAX;
 use crate::time;
 
 /// The kind of a [`Type`], with the information needed to read and write its values.
@@ -17,13 +20,15 @@ pub enum Shape<'a> {
     Array(&'a Type, usize),
     /// A `Text` or a [`Uuid`](Type::is_uuid), with its capacity in bytes. Unused bytes are zero.
     Text(usize),
+    /// A `String`: see [`string_at`](super::growing::string_at).
+    String,
     /// A `Timestamp` or a `Duration`: an `i64` of microseconds. Or a `Date`: an `i64` of days.
     Time(time::Kind),
     /// A `Decimal`.
     Decimal,
-    /// A `Ring`.
+    /// A `Ring` or a `List`.
     Ring(Collection<'a>),
-    /// A `Map`.
+    /// A `Map` or a `Dict`.
     Map(Collection<'a>),
     /// A `Set`.
     Set(Collection<'a>),
@@ -37,19 +42,22 @@ pub enum Shape<'a> {
     Enum(&'a Enum),
 }
 
-/// The layout of a `Ring`, a `Map` or a `Set`.
+/// The layout of a collection.
 #[derive(Clone, Debug)]
 pub struct Collection<'a> {
-    /// The offset of a ring's head, the `u32` slot number of its oldest item. `None` for a map or a set.
+    /// The offset of a ring's head, the `u32` slot number of its oldest item. `None` for other collections.
     pub head_at: Option<usize>,
     /// The offset of the `u32` number of items.
     pub len_at: usize,
-    /// The number of slots, which is at least 1.
+    /// The number of slots, which is at least 1. For a collection that grows, no value reaches it.
     pub capacity: usize,
     /// The offset and item type of each array: the items of a ring or a set, or a map's keys and then its values.
     pub columns: Vec<(usize, &'a Type)>,
     /// The distance between two slots, if the columns are [interleaved](Collection::unzipped).
     stride: Option<usize>,
+    /// The widths of its buffer, if it grows. The offsets of the columns then count from the buffer.
+    buffer: Option<Widths>,
+    is_keyed: bool,
 }
 
 impl Type {
@@ -102,6 +110,7 @@ impl Type {
 impl Struct {
     fn shape(&self) -> Shape<'_> {
         let built_in = match &self.fields[..] {
+            _ if self.is_handle() => return self.growing_shape(),
             [Field { name, ty: Type::I64, offset: 0, .. }] if name == HELD => {
                 let kinds = [time::Kind::Timestamp, time::Kind::Duration, time::Kind::Date];
                 kinds.into_iter().find(|kind| kind.name() == self.name).map(Shape::Time)
@@ -118,6 +127,24 @@ impl Struct {
         };
         let other = || if self.is_tuple() { Shape::Tuple(&self.fields) } else { Shape::Struct(self) };
         built_in.or_else(|| self.text_bytes().map(Shape::Text)).unwrap_or_else(other)
+    }
+
+    fn growing_shape(&self) -> Shape<'_> {
+        let of = |is_keyed| Collection {
+            head_at: None,
+            len_at: Handle::LEN_AT,
+            capacity: STATE_BYTES_MAX,
+            columns: self.columns().map(|item| (0, item)).collect(),
+            stride: None,
+            buffer: Some(self.widths()),
+            is_keyed,
+        };
+        match self.columns().count() {
+            2 => Shape::Map(of(true)),
+            _ if self.name.starts_with("Set<") => Shape::Set(of(true)),
+            _ if self.name.starts_with("List<") => Shape::Ring(of(false)),
+            _ => Shape::String,
+        }
     }
 
     #[doc(hidden)]
@@ -148,23 +175,40 @@ impl<'a> Collection<'a> {
             columns.push((array.offset as usize, &**item));
         }
         let head_at = head.map(|head| head.offset as usize);
-        Some(Collection { head_at, len_at: len.offset as usize, capacity, columns, stride: None })
+        let len_at = len.offset as usize;
+        Some(Collection { head_at, len_at, capacity, columns, stride: None, buffer: None, is_keyed: head.is_none() })
     }
 
-    /// Returns whether this is a `Map`.
+    /// Returns whether it has no capacity.
+    pub fn grows(&self) -> bool {
+        self.buffer.is_some()
+    }
+
+    /// Returns whether this is a `Map`, a `Dict` or a `Set`.
+    pub fn is_keyed(&self) -> bool {
+        self.is_keyed
+    }
+
+    /// Returns the widths of the buffer of a collection that grows.
+    pub fn widths(&self) -> Widths {
+        self.buffer.expect("the collection grows")
+    }
+
+    /// Returns whether this is a `Map` or a `Dict`.
     pub fn is_map(&self) -> bool {
-        self.head_at.is_none() && self.columns.len() == 2
+        self.is_keyed && self.columns.len() == 2
     }
 
     /// Returns whether this is a `Set`.
     pub fn is_set(&self) -> bool {
-        self.head_at.is_none() && self.columns.len() == 1
+        self.is_keyed && self.columns.len() == 1
     }
 
     /// Returns whether this is a `Map` whose keys are single values that JSON can write as the names of an object.
     pub fn has_named_keys(&self) -> bool {
         let key = self.columns[0].1.shape();
-        self.is_map() && matches!(key, Shape::Scalar(_) | Shape::Text(_) | Shape::Time(_) | Shape::Enum(_))
+        self.is_map()
+            && matches!(key, Shape::Scalar(_) | Shape::Text(_) | Shape::String | Shape::Time(_) | Shape::Enum(_))
     }
 
     /// Returns a ring of pairs with one column for each half of a pair, or `None` if the items are not pairs.
@@ -183,13 +227,30 @@ impl<'a> Collection<'a> {
         (0..count(self.len_at).min(capacity)).map(move |position| (head + position) % capacity)
     }
 
-    /// Returns the offset of a slot in one of the [columns](Collection::columns).
-    pub fn offset(&self, column: usize, slot: usize) -> usize {
+    /// Returns the offset of a slot in one of the [columns](Collection::columns) of the collection that starts at `bytes`.
+    #[inline]
+    pub fn offset(&self, bytes: &[u8], column: usize, slot: usize) -> usize {
         let (start, item) = self.columns[column];
-        start + slot * self.stride.unwrap_or_else(|| item.size())
+        let buffer = self.buffer.map_or(0, |widths| {
+            let Handle { at, room, .. } = Handle::read(bytes);
+            at as usize + if self.stride.is_some() { 0 } else { widths.column_at(column, room as usize) }
+        });
+        buffer + start + slot * self.stride.unwrap_or_else(|| item.size())
     }
 
-    /// Marks the first `len` slots as occupied. The head in `bytes` must be zero.
+    /// Marks the first `len` slots of a zeroed collection as occupied, so that they can be written. `len` must not exceed a capacity.
+    ///
+    /// # Errors
+    /// If the collection grows, and the value would be too large.
+    pub fn begin(&self, out: &mut Out<'_>, len: usize) -> Result<(), TooLarge> {
+        match self.buffer {
+            Some(widths) => _ = out.allocate(widths, len)?,
+            None => self.set_len(out, len),
+        }
+        Ok(())
+    }
+
+    /// Shortens a collection that has begun. The other slots must be zero.
     pub fn set_len(&self, bytes: &mut [u8], len: usize) {
         bytes[self.len_at..][..4].copy_from_slice(&(len as u32).to_le_bytes());
     }
@@ -214,7 +275,7 @@ mod tests {
         let ring = Ring::<u16, 3>::describe();
         let Shape::Ring(layout) = ring.shape() else { panic!("not a ring") };
         let bytes = (1..=4).collect::<Ring<u16, 3>>().to_bytes();
-        let items: Vec<u8> = layout.slots(&bytes).map(|slot| bytes[layout.offset(0, slot)]).collect();
+        let items: Vec<u8> = layout.slots(&bytes).map(|slot| bytes[layout.offset(&bytes, 0, slot)]).collect();
         assert_eq!(items, [2, 3, 4]);
 
         let map = Map::<u8, u64, 2>::describe();

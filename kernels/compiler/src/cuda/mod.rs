@@ -18,6 +18,7 @@ use crate::undo::{Plan, Target};
 
 /// The C++ of a module. Every registered module's types come before any module's functions, because a function may send another
 /// module's message.
+#[derive(Default)]
 pub struct Source {
     /// The declarations of the module's types.
     pub types: String,

@@ -28,9 +28,12 @@ impl Checker<'_, '_> {
             return node;
         }
         if let [ty, name] = segments[..]
-            && (ty == "Ring" || ty == "Map" || ty == "Set")
+            && ["Ring", "Map", "Set", "List", "Dict"].iter().any(|collection| ty == collection)
             && self.owner_named(ty).is_none()
         {
+            if ty == "List" && name == "from" && call.args.len() == 1 && path.segments[0].arguments.is_empty() {
+                return self.list_from(name, call, hint);
+            }
             return self.empty(&path.segments[0], name, call, hint);
         }
         if let Some(segment) = path.segments.iter().find(|segment| !segment.arguments.is_empty()) {
@@ -50,6 +53,7 @@ impl Checker<'_, '_> {
                 let foreign = self.world.foreign_named(module);
                 self.make_id(foreign, &call.args, at, false)
             }
+            [ty, name] if ty == "String" => self.string_function(name, call, at),
             [ty, name] if ty == "Key" => self.key_function(name, call, at),
             [ty, name] if self.names_decimal(ty) => self.decimal_function(name, call, at),
             [ty, name] if let Some(time) = self.time_named(ty) => self.time_function(time, name, call, at),

@@ -280,7 +280,7 @@ impl Checker<'_, '_> {
             ty => (ty, quote!(), quote!()),
         };
         let sequence = self.sequence_for(&ty, &source, chain)?;
-        if matches!(sequence, Sequence::Set(_)) && matches!(self.vars.shallow(&value.ty), Type::Ref(_, true)) {
+        if sequence.is_set() && matches!(self.vars.shallow(&value.ty), Type::Ref(_, true)) {
             self.error(
                 chain.base,
                 "cannot change the items of a `Set`: write `iter()`, and then `remove` and `insert`",
@@ -297,10 +297,10 @@ impl Checker<'_, '_> {
             (true, _) => looping.once(quote_spanned!(span=> #count as u64)),
         };
         let item = move |at: TokenStream| {
-            let (key, value) = (quote_spanned!(span=> #shared #it.keys[#at]), sequence.item(&it, &at));
-            match (sequence, source.as_str()) {
-                (Sequence::Map(_), "keys") => key,
-                (Sequence::Map(_), "iter" | "iter_mut" | "into_iter") => quote_spanned!(span=> (#key, #sign #value)),
+            let (key, value) = (sequence.key(&it, &at), sequence.item(&it, &at));
+            match (sequence.is_map(), source.as_str()) {
+                (true, "keys") => quote_spanned!(span=> #shared #key),
+                (true, "iter" | "iter_mut" | "into_iter") => quote_spanned!(span=> (#shared #key, #sign #value)),
                 _ => quote_spanned!(span=> #sign #value),
             }
         };
@@ -312,7 +312,7 @@ impl Checker<'_, '_> {
     fn sequence_for(&mut self, ty: &Type, source: &str, chain: &Chain) -> Option<Sequence> {
         let (of_maps, found) = (!source.contains("iter"), self.world.quoted(&self.vars, ty));
         let message = match Sequence::of(ty) {
-            Some((sequence, _)) if !of_maps || matches!(sequence, Sequence::Map(_)) => return Some(sequence),
+            Some((sequence, _)) if !of_maps || sequence.is_map() => return Some(sequence),
             Some(_) => format!("`{source}` requires a `Map`, found {found}: write `iter()`"),
             None if *ty == Type::Error => return None,
             None if matches!(ty, Type::Builtin(crate::ir::BuiltinType::Option, _)) => {

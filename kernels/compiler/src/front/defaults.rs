@@ -16,6 +16,7 @@ use crate::layout::{self, Types};
 
 /// A state's limit. A larger field is refused later.
 const BYTES_MAX: u64 = 16 << 20;
+const TOO_LARGE: &str = "a field with a default can take at most 16 MiB: make it smaller";
 
 /// Gives the fields of all declared types their defaults.
 pub fn declare(world: &mut World, declared: &Declared) {
@@ -52,7 +53,7 @@ fn encode_all(world: &World, written: &Fields, fields: &[Field]) -> Vec<Option<V
 fn encode(world: &World, field: &syn::Field, ty: &Ty) -> Option<Vec<u8>> {
     let mut attributes = field.attrs.iter().filter(|attr| attr.path().is_ident("default"));
     let attribute = attributes.next()?;
-    let mut encoder = Encoder { world, bytes: Vec::new() };
+    let mut encoder = Encoder::new(world, ty);
     if let Some(second) = attributes.next() {
         encoder.refuse(second, "the field has two defaults: remove one")?;
     }
@@ -60,9 +61,12 @@ fn encode(world: &World, field: &syn::Field, ty: &Ty) -> Option<Vec<u8>> {
         return encoder.refuse(attribute, "write the default in parentheses, as in `#[default(500)]`").and(None);
     };
     if layout::of(world, ty).size > BYTES_MAX {
-        encoder.refuse(attribute, "a field with a default can take at most 16 MiB: make it smaller")?;
+        encoder.refuse(attribute, TOO_LARGE)?;
     }
     encoder.expr(&value, ty, 0)?;
+    if layout::grows(world, ty) {
+        encoder.bytes.resize(encoder.end as usize, 0);
+    }
     Some(encoder.bytes)
 }
 
@@ -71,9 +75,29 @@ struct Encoder<'w, 'a> {
     world: &'w World<'a>,
     /// It ends with the last byte that is not zero.
     bytes: Vec<u8>,
+    /// The size of the value with its tail.
+    end: u64,
 }
 
-impl Encoder<'_, '_> {
+impl<'w, 'a> Encoder<'w, 'a> {
+    fn new(world: &'w World<'a>, ty: &Ty) -> Encoder<'w, 'a> {
+        Encoder { world, bytes: Vec::new(), end: layout::of(world, ty).size }
+    }
+
+    /// Gives the handle at `at` a buffer for `len` items of these sizes, and returns the offset of each column.
+    fn allocate(&mut self, e: &Expr, at: u64, len: u64, widths: &[u64]) -> Option<Vec<u64>> {
+        if len > 0 {
+            self.put(at, [self.end - at, len | len << u32::BITS].map(u64::to_le_bytes).as_flattened());
+        }
+        let start = self.end;
+        let mut columns = Vec::new();
+        for width in widths {
+            columns.push(start + (self.end - start).next_multiple_of(8));
+            self.end = columns[columns.len() - 1] + len * width;
+        }
+        if self.end > BYTES_MAX { self.refuse(e, TOO_LARGE).and(None) } else { Some(columns) }
+    }
+
     fn refuse(&self, at: &impl quote::ToTokens, message: &str) -> Option<()> {
         self.world.errors.at(&at.to_token_stream(), message);
         None
@@ -94,10 +118,13 @@ impl Encoder<'_, '_> {
 
     /// Takes an expression apart as far as its type has parts with a notation of their own, and evaluates the rest as a constant.
     fn expr(&mut self, e: &Expr, ty: &Ty, at: u64) -> Option<()> {
-        use BuiltinType::{Decimal, Map, Ring, Set, Tuple, Uuid};
+        use BuiltinType::{Decimal, Dict, GrowingSet, List, Map, Ring, Set, String, Tuple, Uuid};
         let world = self.world;
         let made = |ty: &Ty| if let Ty::Struct(id) = ty { world.structure(*id).made } else { None };
-        if !layout::holds(world, ty, &|ty| matches!(made(ty), Some(Ring(_) | Map(_) | Set(_) | Decimal | Uuid))) {
+        let grows = layout::grows(world, ty);
+        if !grows
+            && !layout::holds(world, ty, &|ty| matches!(made(ty), Some(Ring(_) | Map(_) | Set(_) | Decimal | Uuid)))
+        {
             return self.constant(e, ty, at);
         }
         match (e, ty, made(ty)) {
@@ -113,8 +140,15 @@ impl Encoder<'_, '_> {
             (_, _, Some(Uuid)) => {
                 self.refuse(e, "write a UUID as text, as in \"123e4567-e89b-12d3-a456-426614174000\"")?
             }
-            (Expr::Array(array), Ty::Struct(id), Some(Ring(_) | Set(_) | Map(_))) => self.collection(array, *id, at)?,
-            (_, _, Some(Ring(_) | Set(_) | Map(_))) => {
+            (Expr::Lit(ExprLit { lit: Lit::Str(text), .. }), _, Some(String)) => {
+                let start = self.allocate(e, at, text.value().len() as u64, &[1])?[0];
+                self.put(start, text.value().as_bytes());
+            }
+            (_, _, Some(String)) => self.refuse(e, "write the default of a `String` as a literal, as in \"EUR\"")?,
+            (Expr::Array(array), Ty::Struct(id), Some(Ring(_) | Set(_) | Map(_) | List | Dict | GrowingSet)) => {
+                self.collection(e, array, *id, at)?;
+            }
+            (_, _, Some(Ring(_) | Set(_) | Map(_) | List | Dict | GrowingSet)) => {
                 self.refuse(
                     e,
                     "write a collection's default as an array: `[]`, `[1, 2]`, or `[(key, value)]` for a map",
@@ -123,6 +157,10 @@ impl Encoder<'_, '_> {
             (Expr::Array(array), Ty::Array(item, length), _) if array.elems.len() == *length as usize => {
                 let size = layout::of(world, item).size;
                 (0..).zip(&array.elems).try_for_each(|(index, e)| self.expr(e, item, at + index * size))?;
+            }
+            (Expr::Repeat(repeat), Ty::Array(item, length), _) if grows && world.length(&repeat.len)? == *length => {
+                let size = layout::of(world, item).size;
+                (0..u64::from(*length)).try_for_each(|index| self.expr(&repeat.expr, item, at + index * size))?;
             }
             (Expr::Repeat(repeat), Ty::Array(item, length), _) if world.length(&repeat.len)? == *length => {
                 self.expr(&repeat.expr, item, at)?;
@@ -143,19 +181,25 @@ impl Encoder<'_, '_> {
         Some(())
     }
 
-    fn collection(&mut self, array: &syn::ExprArray, id: usize, at: u64) -> Option<()> {
+    fn collection(&mut self, e: &Expr, array: &syn::ExprArray, id: usize, at: u64) -> Option<()> {
         let (of, offsets) = (self.world.structure(id), layout::struct_fields(self.world, id).offsets);
         let columns = of.fields.iter().zip(&offsets).filter_map(|(field, offset)| match &field.ty {
             Ty::Array(item, capacity) => Some((&**item, at + offset, *capacity as usize)),
             _ => None,
         });
-        let columns: Vec<_> = columns.collect();
-        let capacity = columns[0].2;
-        if array.elems.len() > capacity {
+        let mut columns: Vec<_> = columns.collect();
+        let (len, capacity) = (array.elems.len(), columns[0].2);
+        if of.made.is_some_and(BuiltinType::grows) {
+            let widths: Vec<u64> = columns.iter().map(|(item, ..)| layout::of(self.world, item).size).collect();
+            for (column, start) in columns.iter_mut().zip(self.allocate(e, at, len as u64, &widths)?) {
+                column.1 = start;
+            }
+        } else if len > capacity {
             return self.refuse(array, &format!("the default has more than {capacity} entries: raise the capacity"));
+        } else {
+            // The length precedes the columns.
+            self.put(at + offsets[offsets.len() - columns.len() - 1], &(len as u32).to_le_bytes());
         }
-        // The length precedes the columns.
-        self.put(at + offsets[offsets.len() - columns.len() - 1], &(array.elems.len() as u32).to_le_bytes());
         let mut keys = HashSet::new();
         for (slot, entry) in (0..).zip(&array.elems) {
             let cells = match entry {
@@ -166,8 +210,12 @@ impl Encoder<'_, '_> {
             for (column, (cell, (item, start, _))) in cells.into_iter().zip(&columns).enumerate() {
                 let at = start + slot * layout::of(self.world, item).size;
                 self.expr(cell, item, at)?;
-                if column == 0 && !matches!(of.made, Some(BuiltinType::Ring(_))) && !keys.insert(self.get(at, item)) {
-                    return self.refuse(cell, "the default has this key twice: remove one");
+                if column == 0 && !matches!(of.made, Some(BuiltinType::Ring(_) | BuiltinType::List)) {
+                    let mut key = Encoder::new(self.world, item);
+                    key.expr(cell, item, 0)?;
+                    if !keys.insert(key.bytes) {
+                        return self.refuse(cell, "the default has this key twice: remove one");
+                    }
                 }
             }
         }

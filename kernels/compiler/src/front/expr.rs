@@ -226,6 +226,14 @@ impl Checker<'_, '_> {
 
     /// Checks a text literal, whose capacity comes from the context.
     fn text(&mut self, text: &syn::LitStr, at: At, hint: Hint) -> Node {
+        if hint.required().is_some_and(|ty| self.is_string(ty)) {
+            let bytes = text.value().len() as u32;
+            if bytes == 0 {
+                return self.empty_string(at);
+            }
+            let text = self.text(text, at, Hint::Is(&Type::Builtin(BuiltinType::Text(bytes), Vec::new())));
+            return self.string_of(text, at);
+        }
         let Some(Type::Builtin(BuiltinType::Text(length), _)) = hint.required().map(|ty| self.vars.shallow(ty)) else {
             let advice = "cannot infer the capacity of this text: use it where a `Text<32>` is expected, as in `let name: Text<32> = \"..\"`";
             return self.refuse_literal(at, advice);

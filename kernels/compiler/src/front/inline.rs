@@ -9,10 +9,13 @@
 //! | `__body(item)` | the body of the user's `for` loop |
 //! | `__read(x)` | `x`, dereferenced if it is a reference |
 //! | `__number(x)` | the same, which has to be a number |
-//! | `__order(x)` | an integer or a decimal that is ordered as `x` is |
+//! | `__order(x)` | an integer, a decimal or a `String` that is ordered as `x` is |
 //! | `__like(x, y)` | `x`, cast to the type of `y` |
 //! | `__index(x, most)` | `x`, cast to the integer that its use asks for, which has to hold `most` |
 //! | `__zero()` | the value that zero bytes encode |
+//! | `__zero_like(x)` | the same, of the type of the place `x` |
+//! | `__moved(x)` | the place `x`, which gives up its buffers |
+//! | `__heap(Op, x, y)` | a [`HeapOp`](crate::ir::HeapOp) on the place `x` |
 //! | `__neutral(0)`, `__neutral(1)` | the initial value of a sum or a product |
 //! | `__checked(x)` | `x`, with its indexes checked |
 //! | `__exact(x)` | `x`, whose operators overflow as those of the user's code do |
@@ -249,6 +252,9 @@ impl Checker<'_, '_> {
                 let ty = hint.required().cloned().unwrap_or_else(|| self.vars.any());
                 zero(ty, at)
             }
+            ("__zero_like", [place]) => zero(self.place_or_reference(place).ty, at),
+            ("__moved", [place]) => self.moved(place, at, hint),
+            ("__heap", [op, arguments @ ..]) => self.heap_operation(op, arguments, at, inline.method.span()),
             ("__neutral", [value]) => {
                 let (value, ty) = (known(value), self.vars.any());
                 Node::new(ty.clone(), at, move |f| match f.ty(&ty, at) {
@@ -312,7 +318,7 @@ impl Checker<'_, '_> {
         let (value, span) = (self.value(e), method.span());
         let code = match (self.vars.kind(&value.ty), self.vars.shallow(&value.ty)) {
             (Kind::Integer, _) | (_, Type::Error) => return value,
-            _ if self.is_decimal(&value.ty) => return value,
+            _ if self.is_decimal(&value.ty) || self.is_string(&value.ty) => return value,
             _ if self.time_of(&value.ty).is_some() => return self.micros_of(value),
             // As `total_cmp`. Every NaN has one pattern, which is above all numbers.
             (Kind::Float, _) => quote_spanned! {span=> {

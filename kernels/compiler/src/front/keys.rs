@@ -89,6 +89,10 @@ impl Checker<'_, '_> {
             ),
             Type::Builtin(BuiltinType::Text(1..=255) | BuiltinType::Uuid, _) => {}
             Type::Builtin(BuiltinType::Text(_), _) => self.error(e, format!("invalid key: {KEY_TYPES}")),
+            Type::Builtin(BuiltinType::String, _) => self.error(
+                e,
+                "a key has a capacity: copy this `String` into the receiver's type of `Text` with `push_str`",
+            ),
             Type::Never => self.error(e, "this expression never produces a value: write it as a separate statement"),
             _ => self.coerce(&key.ty, e, &number),
         }

@@ -10,7 +10,7 @@ use super::options::{OF_OPTIONS, OF_RESULTS};
 use super::sequences::Sequence;
 use super::tree::{Node, PlaceNode};
 use super::world::Named;
-use super::{advice, builtins, math, refuse};
+use super::{advice, builtins, math, refuse, strings};
 use crate::faults;
 use crate::ir::{self, Block, Builtin, BuiltinType, ExprKind, Int, Statement, Ty};
 use crate::overflow::Arithmetic;
@@ -62,6 +62,7 @@ impl Checker<'_, '_> {
             Type::Builtin(..) | Type::Array(..) | Type::Bool => {
                 let found = match &ty {
                     Type::Builtin(BuiltinType::Text(_), _) => self.text_method(place, call, at),
+                    Type::Builtin(BuiltinType::String, _) => self.string_method(place, call, at),
                     Type::Builtin(BuiltinType::Option | BuiltinType::Result, _) | Type::Bool => {
                         self.option_method(place, call, at)
                     }
@@ -197,6 +198,7 @@ impl Checker<'_, '_> {
                 "a `Text` has `len()`, `is_empty()`, `push_str(text)`, `padded_bytes()` and `set_bytes(bytes)`, and is compared with `==`"
                     .to_owned()
             }
+            Type::Builtin(BuiltinType::String, _) if name != "clone" => strings::METHODS.to_owned(),
             Type::Var(_) if advice.is_empty() => {
                 format!("cannot infer the type: annotate it, as in `5u32.{name}(..)` or `let x: u32 = ..`")
             }

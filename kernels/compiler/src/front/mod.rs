@@ -7,7 +7,7 @@
 //! | sort the attribute's options and the module's items | `attribute`, `items`, `imports` |
 //! | resolve types, constants and signatures | `world`, `layout`, `types`, `consts` |
 //! | check each function and infer its types | `body`, `expr`, `operators`, `places`, `calls`, `methods`, `context`, `control`, `patterns`, `infer` |
-//! | expand built-in methods while doing so | `inline`, `sequences`, `options`, `chains`, `times`, `dates`, `decimals`, `math`, `library`, `validity` |
+//! | expand built-in methods while doing so | `inline`, `sequences`, `growing`, `texts`, `strings`, `options`, `chains`, `times`, `dates`, `decimals`, `math`, `library`, `validity` |
 //! | order the functions, finish the IR, and check data-parallel loops | `order`, `tree`, `threads`, `sums` |
 //!
 //! `refuse` reports the constructs outside the subset, and `advice` builds the suggested code.
@@ -31,6 +31,7 @@ mod errors;
 mod exhaustive;
 mod expr;
 mod former;
+mod growing;
 mod imports;
 mod infer;
 mod inline;
@@ -49,6 +50,7 @@ mod places;
 mod refuse;
 mod sequences;
 pub(crate) mod shared;
+mod strings;
 mod sugar;
 mod sums;
 mod texts;
@@ -257,14 +259,17 @@ fn bare(module: &ItemMod) -> Module {
         shared: Vec::new(),
         origins: Vec::new(),
         renamed_causes: Vec::new(),
+        grows_at: None,
     }
 }
 
 fn with_types(module: Module, world: World) -> Module {
     let log_lines = world.log_lines.take();
     let checks = world.checks.take();
+    let (grows_at, errors) = (world.grows_at.get(), world.errors);
     let (structs, enums, foreign) = world.into_types();
-    let mut module = Module { structs, enums, foreign, log_lines, checks, ..module };
+    let mut module = Module { structs, enums, foreign, log_lines, checks, grows_at, ..module };
+    growing::finish(&mut module, errors);
     crate::faults::number_checks(&mut module);
     module
 }

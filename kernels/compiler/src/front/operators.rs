@@ -150,6 +150,9 @@ impl Checker<'_, '_> {
         if self.is_decimal(&left.ty) {
             return self.decimal_operator(op, left, binary, At::of(e));
         }
+        if self.is_string(&left.ty) {
+            return self.string_operator(op, left, binary, At::of(e));
+        }
         let is_text = matches!(self.vars.shallow(&left.ty), Type::Builtin(BuiltinType::Text(_), _));
         let right = self.operand_of_operator(&binary.right, if is_text { Hint::Is(&left.ty) } else { Hint::None });
         self.operator_fits(op, &left.ty, (&right, &binary.right), binary);
@@ -180,13 +183,17 @@ impl Checker<'_, '_> {
             BinOp::Add | BinOp::Sub | BinOp::Mul | BinOp::Div | BinOp::Rem => number,
             BinOp::BitAnd | BinOp::BitOr | BinOp::BitXor => kind == Kind::Integer || ty == Type::Bool,
             BinOp::Shl | BinOp::Shr => kind == Kind::Integer,
-            // A time or a decimal gets here only if the left operand's type was still unknown.
-            BinOp::Eq | BinOp::Ne => self.is_equatable(&ty) && self.time_of(&ty).is_none() && !self.is_decimal(&ty),
+            // A type with its own operators gets here only if the left operand's type was still unknown.
+            BinOp::Eq | BinOp::Ne => self.is_equatable(&ty) && !self.has_own_operators(&ty),
             BinOp::Lt | BinOp::Le | BinOp::Gt | BinOp::Ge => number,
         };
         if !fits && ty != Type::Error {
             self.refuse_operator(op, &ty, binary);
         }
+    }
+
+    fn has_own_operators(&self, ty: &Type) -> bool {
+        self.time_of(ty).is_some() || self.is_decimal(ty) || self.is_string(ty)
     }
 
     fn is_comparable(&self, ty: &Type) -> bool {
@@ -195,6 +202,7 @@ impl Checker<'_, '_> {
             Type::Enum(id) => is_unit_only(&self.world.enums[*id]),
             Type::Builtin(
                 BuiltinType::Text(_)
+                | BuiltinType::String
                 | BuiltinType::Uuid
                 | BuiltinType::Timestamp
                 | BuiltinType::Duration
@@ -209,9 +217,7 @@ impl Checker<'_, '_> {
     fn refuse_operator(&mut self, op: BinOp, ty: &Type, binary: &ExprBinary) {
         let found = self.world.quoted(&self.vars, ty);
         let way_out = match (op, ty) {
-            _ if self.time_of(ty).is_some() || self.is_decimal(ty) => {
-                "annotate the left operand's type where the value is created"
-            }
+            _ if self.has_own_operators(ty) => "annotate the left operand's type where the value is created",
             (_, Type::Var(_)) if self.vars.kind(ty) == Kind::Unknown => {
                 "annotate the type where the value is created, as in `let x: u32 = ..`"
             }

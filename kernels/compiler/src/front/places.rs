@@ -200,7 +200,9 @@ impl Checker<'_, '_> {
             }
             Type::Var(_) => "annotate the type where the value is created, as in `let x: Point = ..`".to_owned(),
             Type::Array(..) => "write an index: `items[0]`".to_owned(),
-            Type::Builtin(BuiltinType::Ring(_) | BuiltinType::Map(_) | BuiltinType::Set(_), _) => {
+            Type::Builtin(made, _)
+                if made.grows() || matches!(made, BuiltinType::Ring(_) | BuiltinType::Map(_) | BuiltinType::Set(_)) =>
+            {
                 "write one of its methods, such as `len()`".to_owned()
             }
             _ => "only structs have fields".to_owned(),
@@ -229,11 +231,15 @@ impl Checker<'_, '_> {
         };
         let at = self.operand(&index.index, Hint::None);
         // A key of a map gets the advice below.
-        if !matches!(self.vars.shallow(&place.ty), Type::Builtin(BuiltinType::Map(_), _)) {
+        if !matches!(self.vars.shallow(&place.ty), Type::Builtin(BuiltinType::Map(_) | BuiltinType::Dict, _)) {
             self.require_integer(&at, &index.index);
         }
         self.indexes.push(at.ty.clone());
-        let ty = self.vars.shallow(&place.ty);
+        let mut ty = self.vars.shallow(&place.ty);
+        if let Type::Builtin(BuiltinType::List, of) = &ty {
+            let items = Type::Array(Box::new(of[0].clone()), 0);
+            place.projections.push(ProjectionNode::Part { of: std::mem::replace(&mut ty, items), index: 0 });
+        }
         place.ty = match ty {
             Type::Array(item, length) => {
                 let span = index.index.span();
@@ -245,10 +251,11 @@ impl Checker<'_, '_> {
             ty => {
                 let found = self.world.quoted(&self.vars, &ty);
                 let advice = match ty {
-                    Type::Builtin(BuiltinType::Ring(_) | BuiltinType::Set(_), _) => {
+                    Type::Builtin(BuiltinType::Ring(_) | BuiltinType::Set(_) | BuiltinType::GrowingSet, _) => {
                         ": write `get(i)`, which counts from the oldest item"
                     }
-                    Type::Builtin(BuiltinType::Map(_), _) => ": write `get(&key)`",
+                    Type::Builtin(BuiltinType::Map(_) | BuiltinType::Dict, _) => ": write `get(&key)`",
+                    Type::Builtin(BuiltinType::String, _) => ": write `byte(i)`",
                     _ => "",
                 };
                 self.error(&index.expr, format!("only arrays can be indexed, found {found}{advice}"));

@@ -109,15 +109,18 @@ pub fn type_name(name: &str) -> Option<&'static str> {
         "i128" => "128-bit integers are not supported: write `i64`, or a struct of two",
         "char" => "`char` is not supported: store the number of the character as a `u32`, or bytes as `u8`",
         "str" | "String" | "OsString" | "CString" => {
-            "heap allocation is not supported: write `Text<32>`, for text of up to 32 bytes"
+            "this type is not supported: write `Text<32>`, for text of up to 32 bytes, or in a source file `String`"
         }
         "Vec" | "VecDeque" | "BinaryHeap" | "LinkedList" => {
-            "heap allocation is not supported: write `Ring<u32, 16>`, a queue of up to 16 items, or an array such as `[u32; 16]`"
+            "this type is not supported: write `Ring<u32, 16>`, a queue of up to 16 items, an array such as `[u32; 16]`, or in a \
+             source file `List<u32>`"
         }
-        "HashSet" | "BTreeSet" => "heap allocation is not supported: write `Set<u64, 16>`, for up to 16 items",
+        "HashSet" | "BTreeSet" => {
+            "this type is not supported: write `Set<u64, 16>`, for up to 16 items, or in a source file `Set<u64>`"
+        }
         "NaiveDate" => "write the built-in `Date`, without a path or an import",
         "HashMap" | "BTreeMap" => {
-            "heap allocation is not supported: write `Map<u64, u32, 16>`, for up to 16 entries, or make each entry a separate actor"
+            "this type is not supported: write `Map<u64, u32, 16>`, for up to 16 entries, or in a source file `Dict<u64, u32>`"
         }
         "Box" | "Rc" | "Arc" | "Cow" | "Cell" | "RefCell" | "Mutex" | "RwLock" => {
             "smart pointers and cells are not supported: write the type itself"
@@ -259,7 +262,7 @@ pub fn names_in(pattern: &Pat) -> Vec<&Ident> {
 
 /// Suggests a replacement for an unsupported method of arrays and collections.
 pub fn sequence_method(sequence: Sequence, name: &str) -> Option<&'static str> {
-    use Sequence::{Array, Map, Ring};
+    use Sequence::{Array, Dict, List, Map, Ring};
     Some(match (sequence, name) {
         (
             _,
@@ -268,21 +271,22 @@ pub fn sequence_method(sequence: Sequence, name: &str) -> Option<&'static str> {
         (Array(_), "push" | "pop" | "insert" | "remove" | "clear" | "truncate" | "retain") => {
             "an array's length is fixed: write a `Ring<T, N>` for a queue, or keep a count beside the array"
         }
-        (Array(_), "sort_by" | "sort_unstable_by") => {
+        (Array(_) | List, "sort_by" | "sort_unstable_by") => {
             "write `sort()`, which orders floats too, or `sort_by_key(|item| ..)`; for descending order, call `reverse()` afterwards"
         }
-        (Array(_), "windows") => "write `iter().zip(items.iter().skip(1))` for neighbours",
-        (Array(_), "chunks" | "chunks_exact") => "write `for i in (0..items.len()).step_by(size)`",
-        (Array(_), "binary_search") => "write `iter().position(|item| ..)`",
+        (Array(_) | List, "windows") => "write `iter().zip(items.iter().skip(1))` for neighbours",
+        (Array(_) | List, "chunks" | "chunks_exact") => "write `for i in (0..items.len()).step_by(size)`",
+        (Array(_) | List, "binary_search") => "write `iter().position(|item| ..)`",
         (Array(_), "copy_from_slice") => "arrays are copied by `=`",
-        (Ring(_), "push_back") => "write `push(item)`",
-        (Ring(_), "pop_front") => "write `pop()`, which takes the oldest item",
-        (Ring(_), "front") => "write `first()`",
-        (Ring(_), "back") => "write `last()`",
+        (Ring(_) | List, "push_back") => "write `push(item)`",
+        (Ring(_) | List, "pop_front") => "write `pop()`, which takes the oldest item",
+        (Ring(_) | List, "front") => "write `first()`",
+        (Ring(_) | List, "back") => "write `last()`",
         (Map(_), "entry") => {
             "write `if let Some(value) = map.get_mut(&key) { .. } else if !map.insert(key, ..) { .. }`"
         }
-        (Map(_), "contains") => "write `contains_key(&key)`",
+        (Dict, "entry") => "write `if let Some(value) = dict.get_mut(&key) { .. } else { dict.insert(key, ..); }`",
+        (Map(_) | Dict, "contains") => "write `contains_key(&key)`",
         _ => return None,
     })
 }

@@ -1,4 +1,4 @@
-//! The methods of arrays, `Ring`, `Map` and `Set`. Each expands to code: see [`super::inline`].
+//! The methods of arrays and collections. Each expands to code: see [`super::inline`].
 //!
 //! `kernels/actor/src/value/collections/` defines the same collections for programs, and documents their fields. All counts
 //! are valid, so every length is clamped to the capacity and every slot is taken modulo it.
@@ -11,6 +11,7 @@ use syn::{Expr, ExprCall, ExprMethodCall};
 use super::body::{Checker, Hint};
 use super::errors::At;
 use super::expr::integer_literal;
+use super::growing::ITEMS_MAX;
 use super::infer::Type;
 use super::inline::{Expansion, zero};
 use super::tree::{Node, PlaceNode};
@@ -23,6 +24,9 @@ pub enum Sequence {
     Ring(u32),
     Map(u32),
     Set(u32),
+    List,
+    Dict,
+    GrowingSet,
 }
 
 impl Sequence {
@@ -33,14 +37,29 @@ impl Sequence {
             Type::Builtin(BuiltinType::Ring(capacity), of) => Some((Sequence::Ring(*capacity), of.clone())),
             Type::Builtin(BuiltinType::Map(capacity), of) => Some((Sequence::Map(*capacity), of.clone())),
             Type::Builtin(BuiltinType::Set(capacity), of) => Some((Sequence::Set(*capacity), of.clone())),
+            Type::Builtin(BuiltinType::List, of) => Some((Sequence::List, of.clone())),
+            Type::Builtin(BuiltinType::Dict, of) => Some((Sequence::Dict, of.clone())),
+            Type::Builtin(BuiltinType::GrowingSet, of) => Some((Sequence::GrowingSet, of.clone())),
             _ => None,
         }
     }
 
+    pub fn is_map(self) -> bool {
+        matches!(self, Sequence::Map(_) | Sequence::Dict)
+    }
+
+    pub fn is_set(self) -> bool {
+        matches!(self, Sequence::Set(_) | Sequence::GrowingSet)
+    }
+
     pub fn capacity(self) -> u32 {
-        let (Sequence::Array(capacity) | Sequence::Ring(capacity) | Sequence::Map(capacity) | Sequence::Set(capacity)) =
-            self;
-        capacity
+        match self {
+            Sequence::Array(capacity)
+            | Sequence::Ring(capacity)
+            | Sequence::Map(capacity)
+            | Sequence::Set(capacity) => capacity,
+            Sequence::List | Sequence::Dict | Sequence::GrowingSet => ITEMS_MAX,
+        }
     }
 
     /// Its methods, for a message.
@@ -62,6 +81,19 @@ impl Sequence {
                 "`insert(item)`, `contains(&item)`, `remove(&item)`, `retain(..)`, `get(i)`, `len()`, `is_empty()`, `is_full()`, \
                  `clear()` and `iter()`"
             }
+            Sequence::List => {
+                "`push(item)`, `pop()`, `pop_last()`, `insert(i, item)`, `remove(i)`, `first()`, `last()`, `get(i)`, `contains(&item)`, \
+                 `len()`, `is_empty()`, `clear()`, `truncate(n)`, `retain(..)`, `swap(a, b)`, `reverse()`, `sort()`, \
+                 `sort_by_key(..)`, `iter()` and `iter_mut()`"
+            }
+            Sequence::Dict => {
+                "`insert(key, value)`, `get(&key)`, `get_mut(&key)`, `remove(&key)`, `contains_key(&key)`, `retain(..)`, \
+                 `key_at(i)`, `value_at(i)`, `len()`, `is_empty()`, `clear()`, `iter()`, `keys()` and `values()`"
+            }
+            Sequence::GrowingSet => {
+                "`insert(item)`, `contains(&item)`, `remove(&item)`, `retain(..)`, `get(i)`, `len()`, `is_empty()`, `clear()` and \
+                 `iter()`"
+            }
         }
     }
 
@@ -72,6 +104,7 @@ impl Sequence {
             Sequence::Ring(capacity) | Sequence::Map(capacity) | Sequence::Set(capacity) => {
                 quote_spanned!(it.span()=> #it.len.min(#capacity))
             }
+            Sequence::List | Sequence::Dict | Sequence::GrowingSet => quote_spanned!(it.span()=> #it.len),
         }
     }
 
@@ -83,7 +116,19 @@ impl Sequence {
                 quote_spanned!(it.span()=> #it.items[(#it.head % #capacity + (#position) as u32) % #capacity])
             }
             Sequence::Map(_) => quote_spanned!(it.span()=> #it.values[#position]),
-            Sequence::Set(_) => quote_spanned!(it.span()=> #it.keys[#position]),
+            Sequence::List => quote_spanned!(it.span()=> #it.items[#position]),
+            Sequence::Dict => quote_spanned!(it.span()=> #it.values[__heap(SlotAt, #it, (#position) as u32)]),
+            Sequence::Set(_) | Sequence::GrowingSet => self.key(it, position),
+        }
+    }
+
+    /// Like [`Sequence::item`], for the key of a map or the item of a set.
+    pub fn key(self, it: &Ident, position: &TokenStream) -> TokenStream {
+        match self {
+            Sequence::Dict | Sequence::GrowingSet => {
+                quote_spanned!(it.span()=> #it.keys[__heap(SlotAt, #it, (#position) as u32)])
+            }
+            _ => quote_spanned!(it.span()=> #it.keys[#position]),
         }
     }
 }
@@ -103,7 +148,21 @@ enum ArgumentKind {
 /// Returns a method's arguments, their description for errors, and whether the method changes its receiver.
 fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind], &'static str, bool)> {
     use {ArgumentKind::*, Sequence::*};
+    // A collection that grows has the methods of its counterpart with a capacity.
+    let sequence = match (sequence, name) {
+        (List | Dict | GrowingSet, "is_full") => return None,
+        (List, "insert" | "remove" | "truncate" | "retain") => List,
+        (List, "swap" | "reverse") => Array(0),
+        (List, _) if name.starts_with("sort") => Array(0),
+        (List, _) => Ring(0),
+        (Dict, _) => Map(0),
+        (GrowingSet, _) => Set(0),
+        _ => sequence,
+    };
     Some(match (sequence, name) {
+        (List, "insert") => (&[Position, Value(0)], "an index and an item", true),
+        (List, "remove") => (&[Position], "the index of an item", true),
+        (List, "truncate") => (&[Position], "a number of items", true),
         (_, "len" | "is_empty") | (Ring(_) | Map(_) | Set(_), "is_full") => (&[], "nothing", false),
         (Ring(_) | Map(_) | Set(_), "clear") | (Ring(_), "pop" | "pop_last") => (&[], "nothing", true),
         (Array(_) | Ring(_), "first" | "last" | "first_mut" | "last_mut") => (&[], "nothing", name.ends_with("_mut")),
@@ -113,7 +172,7 @@ fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind],
         (Array(_), "swap") => (&[Position, Position], "the indexes of two items", true),
         (Array(_), "reverse" | "sort" | "sort_unstable") => (&[], "nothing", true),
         (Array(_), "rotate_left" | "rotate_right") => (&[Position], "a number of positions", true),
-        (Array(_), "sort_by_key" | "sort_unstable_by_key") | (Map(_) | Set(_), "retain") => {
+        (Array(_), "sort_by_key" | "sort_unstable_by_key") | (List | Map(_) | Set(_), "retain") => {
             (&[Closure], "a closure", true)
         }
         (Map(_), "key_at" | "value_at" | "value_at_mut") => {
@@ -148,11 +207,11 @@ fn may_have_effects(e: &Expr) -> bool {
 }
 
 /// Writes the code of methods. The receiver is `__it`.
-struct Code {
-    sequence: Sequence,
-    span: Span,
+pub struct Code {
+    pub sequence: Sequence,
+    pub span: Span,
     /// The prefix of a returned place: `&`, `&mut`, or nothing for a copy.
-    sign: TokenStream,
+    pub sign: TokenStream,
     /// For a map or a set, whether the key at `__at` differs from `__first`.
     key_differs: TokenStream,
 }
@@ -176,9 +235,13 @@ impl Code {
             (_, "len") => quote_spanned!(span=> __index(#count, #capacity)),
             (_, "is_empty") => quote_spanned!(span=> #count == 0),
             (_, "is_full") => quote_spanned!(span=> #count == #capacity),
-            (_, "get" | "get_mut") if !matches!(self.sequence, Sequence::Map(_)) => positioned(given),
+            (_, "get" | "get_mut") if !self.sequence.is_map() => positioned(given),
             (_, "value_at" | "value_at_mut") => positioned(given),
-            (_, "key_at") => positioned(quote_spanned!(span=> Some(#sign __it.keys[__at]))),
+            (_, "key_at") => {
+                let key = self.sequence.key(&Ident::new("__it", span), &quote_spanned!(span=> __at));
+                positioned(quote_spanned!(span=> Some(#sign #key)))
+            }
+            (Sequence::Dict | Sequence::GrowingSet, _) => self.of_dict(name),
             (Sequence::Map(_) | Sequence::Set(_), _) => self.of_keyed(name),
             (_, "first" | "first_mut") => {
                 quote_spanned!(span=> if #count > 0 { let __at = 0u32; #given } else { None })
@@ -191,31 +254,44 @@ impl Code {
                 for __at in 0..#count { if #at == __first { __found = true; break; } }
                 __found
             }},
+            (_, "swap") => quote_spanned! {span=> __checked({
+                let __held = __moved(__it[__first]);
+                __it[__first] = __moved(__it[__second]);
+                __it[__second] = __moved(__held);
+            })},
+            (Sequence::List, _) => self.of_list(name),
             (Sequence::Ring(_), _) => self.of_ring(name),
             (Sequence::Array(length), _) => self.of_array(name, length, known),
         }
     }
 
+    /// Reverses a part of an array or a list.
+    pub fn reverse(&self, from: TokenStream, to: TokenStream) -> TokenStream {
+        quote_spanned! {self.span=>
+            for __step in 0..(#to - #from) / 2 {
+                let __low = #from + __step;
+                let __high = #to - 1 - __step;
+                let __held = __moved(__it[__low]);
+                __it[__low] = __moved(__it[__high]);
+                __it[__high] = __moved(__held);
+            }
+        }
+    }
+
+    /// Returns the value by which the item behind the reference `__item` is sorted.
+    pub fn sort_key(&self, name: &str) -> TokenStream {
+        if name.ends_with("_by_key") {
+            quote_spanned!(self.span=> __order(__call(0, __item)))
+        } else {
+            quote_spanned!(self.span=> __order(__item))
+        }
+    }
+
     fn of_array(&self, name: &str, length: u32, known: Option<i128>) -> TokenStream {
         let span = self.span;
-        let reverse = |from: TokenStream, to: TokenStream| {
-            quote_spanned! {span=>
-                for __step in 0..(#to - #from) / 2 {
-                    let __low = #from + __step;
-                    let __high = #to - 1 - __step;
-                    let __held = __it[__low];
-                    __it[__low] = __it[__high];
-                    __it[__high] = __held;
-                }
-            }
-        };
+        let reverse = |from, to| self.reverse(from, to);
         match name {
             "fill" => quote_spanned!(span=> for __at in 0..#length { __it[__at] = __first; }),
-            "swap" => quote_spanned! {span=> __checked({
-                let __held = __it[__first];
-                __it[__first] = __it[__second];
-                __it[__second] = __held;
-            })},
             "reverse" => reverse(quote!(0u32), quote!(#length)),
             "rotate_left" | "rotate_right" => {
                 // Where Rust panics, a handler faults.
@@ -239,24 +315,21 @@ impl Code {
         let span = self.span;
         let gaps = std::iter::successors(Some(1u32), |gap| Some(3 * gap + 1).filter(|next| *next <= length / 3));
         let gap = if name == "sort_by_key" { 1 } else { gaps.last().unwrap_or(1) };
-        let key = match name.ends_with("_by_key") {
-            true => quote_spanned!(span=> __order(__call(0, __item))),
-            false => quote_spanned!(span=> __order(__item)),
-        };
+        let key = self.sort_key(name);
         quote_spanned! {span=> {
             let mut __gap = #gap;
             while __gap > 0 {
                 for __from in __gap..#length {
-                    let __held = __it[__from];
+                    let __held = __moved(__it[__from]);
                     let __key = { let __item = &__held; #key };
                     let mut __to = __from;
                     while __to >= __gap {
                         let __before = { let __item = &__it[__to - __gap]; #key };
                         if __before <= __key { break; }
-                        __it[__to] = __it[__to - __gap];
+                        __it[__to] = __moved(__it[__to - __gap]);
                         __to -= __gap;
                     }
-                    if __to != __from { __it[__to] = __held; }
+                    if __to != __from { __it[__to] = __moved(__held); }
                 }
                 __gap /= 3;
             }
@@ -271,23 +344,23 @@ impl Code {
             "push" => quote_spanned! {span=> {
                 let __at = #count;
                 if __at == #capacity {
-                    let __oldest = #oldest;
-                    #oldest = __first;
+                    let __oldest = __moved(#oldest);
+                    #oldest = __moved(__first);
                     #advance
-                    Some(__oldest)
+                    Some(__moved(__oldest))
                 } else {
-                    #at = __first;
+                    #at = __moved(__first);
                     __it.len = __at + 1;
                     None
                 }
             }},
             "pop" => quote_spanned! {span=>
                 if #count > 0 {
-                    let __oldest = #oldest;
+                    let __oldest = __moved(#oldest);
                     #oldest = __zero();
                     #advance
                     __it.len = #count - 1;
-                    Some(__oldest)
+                    Some(__moved(__oldest))
                 } else {
                     None
                 }
@@ -295,10 +368,10 @@ impl Code {
             "pop_last" => quote_spanned! {span=>
                 if #count > 0 {
                     let __at = #count - 1;
-                    let __newest = #at;
+                    let __newest = __moved(#at);
                     #at = __zero();
                     __it.len = __at;
-                    Some(__newest)
+                    Some(__moved(__newest))
                 } else {
                     None
                 }
@@ -323,14 +396,14 @@ impl Code {
             for __free in __kept..__count { __it.keys[__free] = __zero(); #clear_value }
             __it.len = __kept;
         };
-        let shift_value = of_values(quote_spanned!(span=> __it.values[__kept] = __it.values[__from];));
-        let shift = quote_spanned!(span=> __it.keys[__kept] = __it.keys[__from]; #shift_value);
+        let shift_value = of_values(quote_spanned!(span=> __it.values[__kept] = __moved(__it.values[__from]);));
+        let shift = quote_spanned!(span=> __it.keys[__kept] = __moved(__it.keys[__from]); #shift_value);
         let remove = quote_spanned! {span=>
             let mut __kept = __at;
             for __from in __at + 1..__count { #shift __kept += 1; }
             #truncate
         };
-        let store_value = of_values(quote_spanned!(span=> __it.values[__at] = __second;));
+        let store_value = of_values(quote_spanned!(span=> __it.values[__at] = __moved(__second);));
         let name_value = of_values(quote_spanned!(span=> let __value = &mut __it.values[__from];));
         let pass_value = of_values(quote_spanned!(span=> __value));
         match name {
@@ -350,9 +423,9 @@ impl Code {
             "remove" => quote_spanned! {span=> {
                 #search
                 if __at < __count {
-                    let __had = __it.values[__at];
+                    let __had = __moved(__it.values[__at]);
                     #remove
-                    Some(__had)
+                    Some(__moved(__had))
                 } else {
                     None
                 }
@@ -394,7 +467,7 @@ impl Checker<'_, '_> {
             self.indexes.push(ty.clone());
             return Some(integer_literal(ty, at, Some(i128::from(length))));
         }
-        if name == "contains" && !matches!(sequence, Sequence::Set(_)) && !self.is_equatable(&types[0]) {
+        if name == "contains" && !sequence.is_set() && !self.is_equatable(&types[0]) {
             let found = self.world.quoted(&self.vars, &types[0]);
             self.error(&call.method, format!("{found} has no `==`: write `iter().any(|item| ..)`"));
             return Some(Node::error(at));
@@ -430,7 +503,7 @@ impl Checker<'_, '_> {
                 let (stored, wanted) = (quote_spanned!(span=> __it.keys[__at]), quote_spanned!(span=> __first));
                 self.world.keys_differ(&types[0], &stored, &wanted, span)
             }
-            Sequence::Array(_) | Sequence::Ring(_) => TokenStream::new(),
+            _ => TokenStream::new(),
         };
         let mut node = self
             .expand(expansion, Code { sequence, span, sign, key_differs }.method(&name, known))
@@ -440,7 +513,7 @@ impl Checker<'_, '_> {
                 "the result of `insert` must be used, because a full set stores nothing and returns `false`: write `if \
                  !set.insert(..) { .. }`, or `let _ = ..` if it cannot be full",
             );
-        } else if name == "insert" {
+        } else if name == "insert" && matches!(sequence, Sequence::Map(_)) {
             node.must_use = Some(
                 "the result of `insert` must be used, because a full map stores nothing and returns `false`: write `if \
                  !map.insert(..) { .. }`, or `let _ = ..` if it cannot be full",
@@ -472,7 +545,7 @@ impl Checker<'_, '_> {
         Some(if self.vars.unify(&value.ty, ty) { value } else { value.retyped(Type::Error) })
     }
 
-    /// Checks `Ring::new()`, `Map::new()` or `Set::new()`.
+    /// Checks `new()` of a collection.
     pub fn empty(&mut self, ty: &syn::PathSegment, name: &Ident, call: &ExprCall, hint: Hint) -> Node {
         let (at, which) = (At::of(call), &ty.ident);
         if name != "new" && name != "default" || !call.args.is_empty() {
@@ -486,10 +559,19 @@ impl Checker<'_, '_> {
         match wanted {
             Some(ty @ Type::Builtin(BuiltinType::Ring(_), _)) if which == "Ring" => return zero(ty, at),
             Some(ty @ Type::Builtin(BuiltinType::Map(_), _)) if which == "Map" => return zero(ty, at),
-            Some(ty @ Type::Builtin(BuiltinType::Set(_), _)) if which == "Set" => return zero(ty, at),
+            Some(ty @ Type::Builtin(BuiltinType::Set(_) | BuiltinType::GrowingSet, _)) if which == "Set" => {
+                return zero(ty, at);
+            }
+            Some(ty @ Type::Builtin(BuiltinType::List, _)) if which == "List" => return zero(ty, at),
+            Some(ty @ Type::Builtin(BuiltinType::Dict, _)) if which == "Dict" => return zero(ty, at),
             Some(Type::Error) => {}
             _ => {
-                let example = if which == "Map" { "Map<u64, u32, 16>".into() } else { format!("{which}<u32, 16>") };
+                let example = match which.to_string().as_str() {
+                    "Map" => "Map<u64, u32, 16>".into(),
+                    "Dict" => "Dict<u64, u32>".into(),
+                    "List" => "List<u32>".into(),
+                    _ => format!("{which}<u32, 16>"),
+                };
                 let advice = format!("use it where the type is known, as in `let name: {example} = {which}::new()`");
                 self.error(call, format!("cannot infer the type of this `{which}`: {advice}"));
             }

@@ -13,7 +13,7 @@ use super::tree::{Node, PlaceNode};
 use crate::ir::{BuiltinType, Int};
 
 /// Returns the code for the number of bytes in a text.
-fn length_of(text: TokenStream, capacity: u32, span: Span) -> TokenStream {
+pub fn length_of(text: TokenStream, capacity: u32, span: Span) -> TokenStream {
     quote_spanned! {span=> {
         let mut __length = 0u32;
         while __length < #capacity && #text.bytes[__length] != 0 { __length += 1; }
@@ -111,21 +111,31 @@ impl Checker<'_, '_> {
             Expr::Lit(ExprLit { lit: Lit::Str(_), .. }) => self.expect(argument, &place.ty),
             _ => self.operand(argument, Hint::None),
         };
-        let Some(other_capacity) = self.text_capacity(&other.ty) else {
+        let is_string = self.is_string(&other.ty);
+        if !is_string && self.text_capacity(&other.ty).is_none() {
             if other.ty != Type::Error {
                 let found = self.world.quoted(&self.vars, &other.ty);
                 self.error(argument, format!("expected a `Text` or a literal, found {found}"));
             }
             return Node::error(at);
-        };
+        }
+        let more = self.bytes_in(quote!(__other), &other.ty, span);
         self.name(&mut expansion, "__other", other);
         let it = self.reference(place, true);
         self.name(&mut expansion, "__it", it);
-        let (end, more) = (length_of(quote!(__it), capacity, span), length_of(quote!(__other), other_capacity, span));
+        let end = length_of(quote!(__it), capacity, span);
+        // A zero byte would end the text.
+        let has_no_zero = is_string.then(|| {
+            quote_spanned! {span=> && {
+                let mut __clean = 0u32;
+                while __clean < __more && __other.bytes[__clean] != 0 { __clean += 1; }
+                __clean == __more
+            }}
+        });
         let code = quote_spanned! {span=> {
             let __end = #end;
             let __more = #more;
-            let __fits = __more <= #capacity - __end;
+            let __fits = __more <= #capacity - __end #has_no_zero;
             if __fits { for __at in 0..__more { __it.bytes[__end + __at] = __other.bytes[__at]; } }
             __fits
         }};

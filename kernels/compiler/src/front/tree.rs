@@ -309,7 +309,7 @@ impl ProjectionNode {
                 let index = index.finish(f);
                 let known = faults::known_index(&index, length);
                 f.can_fault |= known.is_none() && !inside;
-                if known.is_none() && fits_its_type(&index) {
+                if known.is_none() && length > 0 && fits_its_type(&index) {
                     let last = length - 1;
                     f.world.errors.at(
                         &At::from(index.span),

@@ -1,6 +1,6 @@
 //! Resolves the syntax of types.
 
-use proc_macro2::{Ident, TokenStream, TokenTree};
+use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::{GenericArgument, PathArguments, TypePath};
 
@@ -95,7 +95,7 @@ impl World<'_> {
         }
     }
 
-    /// `Option<T>`, `Result<T, E>`, `Text<N>`, `Ring<T, N>`, `Map<K, V, N>` and `Set<T, N>`.
+    /// `Option<T>`, `Result<T, E>`, `Text<N>`, `Ring<T, N>`, `Map<K, V, N>` and `Set<T, N>`, and the collections that grow.
     fn generic(&self, path: &TypePath, name: &str, owner: Option<Named>) -> Option<Type> {
         let (made, example) = match name {
             "Option" => (BuiltinType::Option, "`Option<u32>`"),
@@ -103,7 +103,9 @@ impl World<'_> {
             "Text" => (BuiltinType::Text(0), "`Text<32>`, for text of up to 32 bytes"),
             "Ring" => (BuiltinType::Ring(0), "`Ring<u32, 16>`, for a queue of up to 16 items"),
             "Map" => (BuiltinType::Map(0), "`Map<u64, u32, 16>`, for up to 16 keys and their values"),
-            "Set" => (BuiltinType::Set(0), "`Set<u64, 16>`, for up to 16 different items"),
+            "Set" => (BuiltinType::Set(0), "`Set<u64>`, or `Set<u64, 16>` for up to 16 different items"),
+            "List" => (BuiltinType::List, "`List<u32>`"),
+            "Dict" => (BuiltinType::Dict, "`Dict<u64, u32>`"),
             _ => return None,
         };
         let arguments = match &path.path.segments.last()?.arguments {
@@ -134,6 +136,14 @@ impl World<'_> {
             {
                 self.bounded(made, held, length, owner)
             }
+            (BuiltinType::List | BuiltinType::Set(_), [_]) | (BuiltinType::Dict, [_, _])
+                if types.len() == arguments.len() =>
+            {
+                let made = if made == BuiltinType::Set(0) { BuiltinType::GrowingSet } else { made };
+                let of: Vec<Type> = types.iter().map(|ty| self.ty(ty, owner)).collect();
+                let is_valid = !of.contains(&Type::Error) && self.has_valid_keys(made, &of[0], types[0]);
+                if is_valid { self.growing(made, of, path.path.segments[0].ident.span()) } else { Type::Error }
+            }
             (BuiltinType::Option, [_]) | (BuiltinType::Result, [_, _]) if types.len() == arguments.len() => {
                 self.made(made, types, owner)
             }
@@ -160,13 +170,27 @@ impl World<'_> {
                 .at(capacity, format!("too many items, the limit is {ITEMS_MAX}: spread them over several actors"));
             return Type::Error;
         }
-        if made != BuiltinType::Ring(0) && !self.is_key(&of[0]) {
-            let what = if made == BuiltinType::Map(0) { "a map's key" } else { "a set's item" };
-            let keys = "an integer, a `bool`, a `Text`, a time, an enum without fields, a tuple or struct of such values, or an `ActorId`";
-            self.errors.at(held[0], format!("{what} must be {keys}: encode it as one number"));
-            return Type::Error;
-        }
-        ty
+        if self.has_valid_keys(made, &of[0], held[0]) { ty } else { Type::Error }
+    }
+
+    /// Checks the first type of a collection.
+    fn has_valid_keys(&self, made: BuiltinType, ty: &Type, written: &syn::Type) -> bool {
+        let what = match made {
+            BuiltinType::Ring(_) | BuiltinType::List => return true,
+            _ if self.is_key(ty) => return true,
+            BuiltinType::Map(_) => "a map's key",
+            BuiltinType::Dict => "a dict's key",
+            _ => "a set's item",
+        };
+        let keys = "an integer, a `bool`, a `Text`, a time, an enum without fields, a tuple or struct of such values, or an `ActorId`";
+        self.errors.at(written, format!("{what} must be {keys}: encode it as one number"));
+        false
+    }
+
+    /// Returns a type that grows, which is used at this place.
+    pub fn growing(&self, made: BuiltinType, of: Vec<Type>, at: Span) -> Type {
+        self.grows_at.update(|first| first.or(Some(at)));
+        Type::Builtin(made, of)
     }
 
     fn text(&self, length: &syn::Expr) -> Type {
@@ -240,6 +264,7 @@ impl World<'_> {
                     "Asker" => Some(Type::Asker(None)),
                     "Timer" => Some(Type::Timer),
                     "Uuid" => Some(Type::Builtin(BuiltinType::Uuid, Vec::new())),
+                    "String" => Some(self.growing(BuiltinType::String, Vec::new(), ident.span())),
                     "Decimal" => Some(decimals::DECIMAL),
                     _ => times::named(ident).map(times::type_of),
                 };

@@ -58,12 +58,12 @@ impl World<'_> {
     }
 
     fn is_part_of_key(&self, ty: &Type) -> bool {
-        use BuiltinType::{Date, Duration, Option, Text, Timestamp, Tuple, Uuid};
+        use BuiltinType::{Date, Duration, Option, String, Text, Timestamp, Tuple, Uuid};
         match ty {
             Type::Int(_)
             | Type::Bool
             | Type::Error
-            | Type::Builtin(Text(_) | Uuid | Timestamp | Duration | Date, _) => true,
+            | Type::Builtin(Text(_) | String | Uuid | Timestamp | Duration | Date, _) => true,
             Type::Builtin(Tuple | Option, of) => of.iter().all(|part| self.is_part_of_key(part)),
             // A type that is not declared yet contains this collection, which was reported.
             Type::Enum(id) => self.enums.get(*id).is_none_or(is_unit_only),
@@ -116,8 +116,9 @@ impl World<'_> {
             let (it, at) = (local("it"), local("at"));
             let count = sequence.count(&it);
             let mut checks = inner(&of[of.len() - 1], sequence.item(&it, &quote_spanned!(span=> #at)));
-            if let Sequence::Map(_) = sequence {
-                checks.extend(inner(&of[0], quote_spanned!(span=> #it.keys[#at])));
+            // The keys of a collection that grows are compared when it is unpacked.
+            if sequence.is_map() {
+                checks.extend(inner(&of[0], sequence.key(&it, &quote_spanned!(span=> #at))));
             } else if let Sequence::Set(_) = sequence {
                 let (a, b) = (quote_spanned!(span=> #it.keys[#at]), quote_spanned!(span=> #it.keys[__earlier]));
                 let differ = self.keys_differ(&of[0], &a, &b, span);

@@ -1,6 +1,6 @@
 //! The scope of every function body: the module's types, constants and functions, and the actors that it imports.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
 use proc_macro2::{Ident, Span};
@@ -62,6 +62,8 @@ pub struct World<'a> {
     /// The texts of the lines that are logged.
     pub log_lines: RefCell<Vec<String>>,
     pub checks: RefCell<Vec<crate::faults::Check>>,
+    /// As [`Module::grows_at`](crate::ir::Module::grows_at).
+    pub grows_at: Cell<Option<Span>>,
     pub functions: Vec<Signature<'a>>,
     pub foreign: Vec<Foreign>,
     /// Variants that a `use` in the module brings in.
@@ -150,6 +152,7 @@ impl<'a> World<'a> {
             is_shared,
             log_lines: RefCell::default(),
             checks: RefCell::default(),
+            grows_at: Cell::default(),
             number: RefCell::default(),
             functions: Vec::new(),
             foreign,
@@ -268,6 +271,10 @@ impl<'a> World<'a> {
             BuiltinType::Ring(_) => (parts(), None, "Ring"),
             BuiltinType::Map(_) => (parts(), None, "Map"),
             BuiltinType::Set(_) => (parts(), None, "Set"),
+            BuiltinType::String => (parts(), None, "String"),
+            BuiltinType::List => (parts(), None, "List"),
+            BuiltinType::Dict => (parts(), None, "Dict"),
+            BuiltinType::GrowingSet => (parts(), None, "Set"),
             BuiltinType::Date => (parts(), None, "Date"),
             BuiltinType::Decimal => (parts(), None, "Decimal"),
             BuiltinType::Tuple => (of.iter().enumerate().map(field).collect(), None, "Tuple"),
@@ -366,7 +373,11 @@ impl<'a> World<'a> {
             Type::Builtin(BuiltinType::Text(length), _) => format!("Text<{length}>"),
             Type::Builtin(BuiltinType::Uuid, _) => "Uuid".to_owned(),
             Type::Builtin(
-                made @ (BuiltinType::Timestamp | BuiltinType::Duration | BuiltinType::Date | BuiltinType::Decimal),
+                made @ (BuiltinType::Timestamp
+                | BuiltinType::Duration
+                | BuiltinType::Date
+                | BuiltinType::Decimal
+                | BuiltinType::String),
                 _,
             ) => format!("{made:?}"),
             Type::Builtin(made, of) => {
@@ -377,6 +388,8 @@ impl<'a> World<'a> {
                     BuiltinType::Ring(capacity) => format!("Ring<{of}, {capacity}>"),
                     BuiltinType::Map(capacity) => format!("Map<{of}, {capacity}>"),
                     BuiltinType::Set(capacity) => format!("Set<{of}, {capacity}>"),
+                    BuiltinType::List | BuiltinType::Dict => format!("{made:?}<{of}>"),
+                    BuiltinType::GrowingSet => format!("Set<{of}>"),
                     _ => format!("({of})"),
                 }
             }
@@ -554,7 +567,7 @@ impl<'a> World<'a> {
     }
 }
 
-/// The fields of a time, a `Decimal`, a `Text`, or a collection of these types, as `kernels/actor/src/value/` defines them.
+/// The fields of a time, a `Decimal`, a text, or a collection of these types, as `kernels/actor/src/` defines them.
 pub fn parts_of<T: Clone>(
     made: BuiltinType,
     of: &[T],
@@ -563,7 +576,12 @@ pub fn parts_of<T: Clone>(
 ) -> Vec<(&'static str, T)> {
     let (count, items) =
         (|name| (name, int(Int::U32)), |name, at: usize, length| (name, array(of[at].clone(), length)));
+    let handle = |columns: Vec<_>| [columns, vec![("at", int(Int::U64)), count("len"), count("room")]].concat();
     match made {
+        BuiltinType::String => handle(vec![("bytes", array(int(Int::U8), 0))]),
+        BuiltinType::List => handle(vec![items("items", 0, 0)]),
+        BuiltinType::Dict => handle(vec![items("keys", 0, 0), items("values", 1, 0)]),
+        BuiltinType::GrowingSet => handle(vec![items("keys", 0, 0)]),
         BuiltinType::Text(length) => vec![("bytes", array(int(Int::U8), length))],
         BuiltinType::Uuid => vec![("bytes", array(int(Int::U8), UUID_BYTES))],
         BuiltinType::Ring(capacity) => vec![count("head"), count("len"), items("items", 0, capacity)],

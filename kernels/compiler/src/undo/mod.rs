@@ -10,6 +10,9 @@
 //! A function that adds to the journal is emitted twice: as it is, and as a *twin* that takes the journal as its last parameter.
 //! The twin saves whatever any of its callers needs. That may be more than one of them needs, which is harmless: the journal
 //! ignores places outside the state.
+//!
+//! A module with types that grow saves every write. The worker may undo its run after the handler has returned, and a local may own a
+//! buffer that the state had before.
 
 mod hoists;
 mod needs;
@@ -21,7 +24,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use proc_macro2::Ident;
 
-use crate::ir::{Expr, ExprKind, Module, Place, Ty};
+use crate::ir::{Expr, ExprKind, Module, Place, Projection, Ty};
 use crate::layout;
 use crate::walk::{self, Part};
 use hoists::Hoists;
@@ -69,6 +72,10 @@ pub struct Plan<'m> {
 impl<'m> Plan<'m> {
     /// Plans for an actor's handler.
     pub fn of_actor(module: &'m Module, target: Target) -> Plan<'m> {
+        if module.grows_at.is_some() {
+            let (hoists, marks) = Default::default();
+            return Plan { module, kept: Vec::new(), undoes_effects: true, hoists, marks };
+        }
         let hoists = Hoists::of(module, target);
         let run = |kept: &[Path]| {
             let mut needs = Needs::new(module, &hoists, kept);
@@ -91,18 +98,23 @@ impl<'m> Plan<'m> {
         Plan { module, kept: Vec::new(), undoes_effects: true, hoists, marks }
     }
 
+    fn saves_all(&self) -> bool {
+        self.module.grows_at.is_some()
+    }
+
     pub fn has_twin(&self, function: usize) -> bool {
-        self.marks.twins.contains(&function)
+        self.saves_all() || self.marks.twins.contains(&function)
     }
 
     /// Whether a twin saves this place before it writes it.
     pub fn saves(&self, place: &Place) -> bool {
-        self.marks.writes.contains(&std::ptr::from_ref(place))
+        let is_in_buffer = || place.projections.iter().any(|step| matches!(step, Projection::Index { length: 0, .. }));
+        self.saves_all() && (place.deref || is_in_buffer()) || self.marks.writes.contains(&std::ptr::from_ref(place))
     }
 
     /// Whether a twin's call goes to a twin.
     pub fn calls_twin(&self, call: &Expr) -> bool {
-        self.marks.calls.contains(&std::ptr::from_ref(call))
+        self.saves_all() || self.marks.calls.contains(&std::ptr::from_ref(call))
     }
 
     /// Returns the places that a twin saves before this expression. Only loops have any.

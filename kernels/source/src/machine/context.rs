@@ -127,7 +127,7 @@ impl<'m> Builder<'_, 'm> {
     }
 
     pub fn random(&mut self) -> Value {
-        let arguments = [self.frame_pointer(), self.word(self.actor.layout.payload_bytes)];
+        let arguments = [self.frame_pointer(), self.symbol(Symbol::Layout(self.actor.index))];
         self.call_for(I64, Service::Random, &arguments)
     }
 
@@ -210,10 +210,11 @@ impl<'m> Builder<'_, 'm> {
         self.store(count, counter);
         self.b.ins().jump(end, &[]);
         self.b.switch_to_block(asked);
-        let room = self.call_for(I64, Service::ReserveReply, &[header, outbox, bytes]);
-        self.encode_outgoing((&value, &shape, shape.bytes as usize), Some(room), |this, buffer| {
-            let [header, outbox] = this.header_and_outbox();
-            this.call(Service::Reply, &[header, outbox, buffer, bytes]);
+        let is_plain = !self.actor.layout.replies_grow;
+        let room = is_plain.then(|| self.call_for(I64, Service::ReserveReply, &[header, outbox, bytes]));
+        self.encode_outgoing((&value, &shape, shape.bytes as usize), room, |this, buffer| {
+            let arguments = [this.frame_pointer(), this.symbol(Symbol::Layout(this.actor.index)), buffer, bytes];
+            this.call_or_fault(Service::Reply, &arguments, reply.span);
         })?;
         self.enter(end);
         Some(Val::Zero)
@@ -226,8 +227,8 @@ impl<'m> Builder<'_, 'm> {
         self.encode_outgoing((&value, &shape, shape.bytes as usize), None, |this, buffer| {
             let (frame, type_id) = (this.frame_pointer(), this.b.ins().uextend(I64, type_id));
             let bytes = this.word(shape.bytes as usize);
-            let asked = this.word(asked.layout.type_id.0 as usize);
-            this.call(Service::Answer, &[frame, key, type_id, asked, buffer, bytes]);
+            let asked = this.symbol(Symbol::Layout(asked.index));
+            this.call_or_fault(Service::Answer, &[frame, key, type_id, asked, buffer, bytes], reply.span);
         })
     }
 
@@ -236,7 +237,7 @@ impl<'m> Builder<'_, 'm> {
         self.encode_outgoing((&value, &shape, shape.bytes as usize), None, |this, buffer| {
             let own = this.symbol(Symbol::Layout(this.actor.index));
             let arguments = [this.frame_pointer(), own, buffer, this.word(shape.bytes as usize)];
-            this.call(Service::Emit, &arguments);
+            this.call_or_fault(Service::Emit, &arguments, event.span);
         })
     }
 
@@ -263,7 +264,8 @@ impl<'m> Builder<'_, 'm> {
         self.encode_outgoing((&value, &shape, of.layout.payload_bytes), room, |this, buffer| {
             let [of, own] = [of.index, this.actor.index].map(|index| this.symbol(Symbol::Layout(index)));
             let (frame, sending) = (this.frame_pointer(), this.word(sending as usize));
-            this.call(Service::Send, &[frame, of, buffer, key, type_id, text, text_bytes, sending, delay_us, own]);
+            let arguments = [frame, of, buffer, key, type_id, text, text_bytes, sending, delay_us, own];
+            this.call_or_fault(Service::Send, &arguments, message.span);
         })
     }
 

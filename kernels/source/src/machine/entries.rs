@@ -22,13 +22,21 @@ impl Builder<'_, '_> {
     pub fn run_routine(&mut self) {
         let arguments @ [_, header, _, _] = self.begin_with_words(&[I64]);
         let (message, malformed) = (self.shape(&Ty::Enum(self.actor.module.message)), self.cold_block());
-        self.validate(payload(header), &message, malformed);
-        if self.actor.layout.is_plain() && !self.actor.module.defers() {
+        // A message that grows is checked while it is unpacked.
+        if !self.actor.layout.messages_grow {
+            self.validate(payload(header), &message, malformed);
+        }
+        let uses_heap = self.actor.module.grows_at.is_some();
+        if self.actor.layout.is_plain() && !self.actor.module.defers() && !uses_heap {
             self.handle(arguments);
         } else {
             let handler = Symbol::Routine(self.unit.number(Routine::Handler(self.actor.index)));
             let more = [Symbol::Layout(self.actor.index), handler].map(|symbol| self.symbol(symbol));
-            let result = self.call_for(I64, Service::RunGuarded, &[&arguments[..], &more].concat());
+            let result = self.call_for(
+                I64,
+                if uses_heap { Service::RunWithHeap } else { Service::RunGuarded },
+                &[&arguments[..], &more].concat(),
+            );
             self.b.ins().return_(&[result]);
         }
         self.b.switch_to_block(malformed);
@@ -47,7 +55,9 @@ impl Builder<'_, '_> {
         let (state, message) = (Address::of(arguments[0]), payload(arguments[1]));
         self.begin_frame(arguments);
         let kept: Vec<_> = plan.kept.iter().map(|kept| self.keep(state, kept)).collect();
-        if is_twin {
+        // The journal of a run with a heap has begun already.
+        let uses_heap = module.grows_at.is_some();
+        if is_twin && !uses_heap {
             self.call_journal(Service::BeginJournal);
         }
         let passed = handle.params.iter().map(|param| match (param.kind, param.pass) {
@@ -59,14 +69,21 @@ impl Builder<'_, '_> {
             _ if self.actor.facts[module.handle].written.contains(&param.local) => Passed::Value(Val::At(message)),
             _ => Passed::Home(Home::Memory(message)),
         });
-        let passed = passed.collect();
+        let mut passed: Vec<Passed> = passed.collect();
         let run = |this: &mut Self| {
+            let own = &handle.locals[handle.params[1].local.0];
+            if this.actor.heap.copies_local(own) {
+                passed[1] = Passed::Value(this.deep_copy(&Val::At(message), &own.ty, own.ident.span()));
+            }
             if this.inline(module.handle, passed, is_twin).is_some() {
                 this.return_word(RunResult::DONE.0);
             }
         };
         self.catching(handle.can_fault, run, |this, result| {
-            if is_twin {
+            if uses_heap {
+                let outbox = this.argument(Argument::Outbox);
+                this.call(Service::UndoHeap, &[outbox]);
+            } else if is_twin {
                 this.call_journal(Service::UndoJournal);
             }
             kept.iter().for_each(|(at, value, shape)| this.write_memory(*at, value, shape));

@@ -32,6 +32,12 @@ pub fn may_write(part: Part) -> bool {
 
 impl<'m> Builder<'_, 'm> {
     pub fn expr(&mut self, expr: &'m Expr) -> Option<Val> {
+        let value = self.shallow(expr)?;
+        Some(if self.actor.heap.copies(expr) { self.deep_copy(&value, &expr.ty, expr.span) } else { value })
+    }
+
+    /// Evaluates an expression, whose value may share buffers with a place.
+    fn shallow(&mut self, expr: &'m Expr) -> Option<Val> {
         use ExprKind as K;
         let ty = &expr.ty;
         if matches!(expr.kind, K::Loop { .. } | K::While { .. } | K::For { .. } | K::Threads(_)) {
@@ -89,6 +95,7 @@ impl<'m> Builder<'_, 'm> {
                 self.number(value).map(|from| self.register(ty, |this, to| this.cast(from, &value.ty, to, ty)))?
             }
             K::Builtin(Builtin::Check(index), arguments) => return self.explicit_check(&arguments[0], *index),
+            K::Builtin(Builtin::Heap(op), arguments) => return self.heap_operation(*op, arguments, expr.span),
             K::Builtin(builtin, arguments) => {
                 let values: Vec<Value> =
                     arguments.iter().map(|argument| self.number(argument)).collect::<Option<_>>()?;
@@ -107,15 +114,20 @@ impl<'m> Builder<'_, 'm> {
             K::If { condition, then, otherwise } => return self.choose(condition, then, otherwise.as_deref(), ty),
             K::Match { subject, arms } => return self.matching(subject, arms, ty),
             K::Block(block) => return self.block(block),
-            K::Loop { label, body } => return self.repeat(*label, None, body, ty),
-            K::While { label, condition, body } => return self.repeat(*label, Some(condition), body, ty),
+            K::Loop { label, body } => return self.repeat(*label, None, body, expr),
+            K::While { label, condition, body } => return self.repeat(*label, Some(condition), body, expr),
             &K::For { label, local, ref from, ref to, inclusive, reversed, ref body } => {
-                return self.count(label, Counting { local, from, to, inclusive, reversed }, body);
+                let releases = self.actor.heap.releases(expr);
+                return self.count(label, Counting { local, from, to, inclusive, reversed, releases }, body);
             }
             // A CPU runs a handler on one thread.
             K::Threads(threads) => {
                 let &Threads { label, local, ref from, ref to, inclusive, ref body, .. } = &**threads;
-                return self.count(label, Counting { local, from, to, inclusive, reversed: false }, body);
+                return self.count(
+                    label,
+                    Counting { local, from, to, inclusive, reversed: false, releases: false },
+                    body,
+                );
             }
             K::Break { label, value } => {
                 return self.exit(value.as_deref(), |this| this.scope().loops[label].end.clone());

@@ -41,6 +41,8 @@ pub struct Counting<'m> {
     pub to: &'m Expr,
     pub inclusive: bool,
     pub reversed: bool,
+    /// Whether each iteration frees the garbage of the last.
+    pub releases: bool,
 }
 
 impl<'m> Builder<'_, 'm> {
@@ -122,9 +124,11 @@ impl<'m> Builder<'_, 'm> {
     }
 
     /// Lowers `loop`, or `while` if there is a condition.
-    pub fn repeat(&mut self, label: u32, condition: Option<&'m Expr>, body: &'m Block, ty: &Ty) -> Option<Val> {
-        let Loop { next, end } = self.begin_loop(label, ty);
+    pub fn repeat(&mut self, label: u32, condition: Option<&'m Expr>, body: &'m Block, whole: &Expr) -> Option<Val> {
+        let Loop { next, end } = self.begin_loop(label, &whole.ty);
+        let mark = self.actor.heap.releases(whole).then(|| self.heap_used());
         self.enter(next.block);
+        self.release(mark);
         let mut round = || {
             if let Some(condition) = condition {
                 let condition = self.number(condition)?;
@@ -138,13 +142,14 @@ impl<'m> Builder<'_, 'm> {
     }
 
     pub fn count(&mut self, label: u32, counting: Counting<'m>, body: &'m Block) -> Option<Val> {
-        let Counting { local, from, to, inclusive, reversed } = counting;
+        let Counting { local, from, to, inclusive, reversed, releases } = counting;
         let (low, high) = (self.number(from)?, self.number(to)?);
         let is_natural = !is_signed(&from.ty) || (self.cannot_be_negative(low) && self.cannot_be_negative(high));
         // One more than the greatest value that the counter can have.
         let limit = self.bound(high).checked_add(inclusive.into()).filter(|_| is_natural);
         if let (Some(first), Some(limit)) = (self.known(low), limit)
             && !reversed
+            && !releases
             && self.is_worth_unrolling(limit.saturating_sub(first), body)
         {
             return self.unroll(label, counting, (first..limit, high), body);
@@ -159,7 +164,9 @@ impl<'m> Builder<'_, 'm> {
         let step = self.int(of, step);
         let (counter, head, stop) = (self.b.declare_var(of), self.b.create_block(), self.b.ins().iadd(last, step));
         self.b.def_var(counter, first);
+        let mark = releases.then(|| self.heap_used());
         self.enter(head);
+        self.release(mark);
         let now = self.b.use_var(counter);
         self.counters.extend(limit.map(|limit| (now, limit.saturating_sub(1))));
         self.declare(local, &Val::Scalar(now));

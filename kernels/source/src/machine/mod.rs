@@ -16,6 +16,7 @@ mod entries;
 mod expr;
 mod facts;
 mod flow;
+mod heap;
 mod memory;
 mod numbers;
 mod overflow;
@@ -28,16 +29,19 @@ mod unit;
 mod values;
 
 use ringhold_actor::cause::{Causes, Site};
+use ringhold_actor::registry::HeapUse;
+use ringhold_actor::schema::growing::Widths;
 use ringhold_actor::untyped::{Askers, Layout};
 use ringhold_compiler::ir::{Field, Module, Ty};
-use ringhold_compiler::native::plain_name;
+use ringhold_compiler::native::{line, plain_name};
 use ringhold_compiler::undo::{Plan, Target};
 use ringhold_compiler::{cuda, large, layout};
 
 use crate::declared::Declared;
+use crate::file::File;
 use crate::problem::Problems;
 use crate::program::{CompiledType, Program};
-use crate::{formers, limits};
+use crate::{formers, limits, schema};
 use facts::Facts;
 use unit::{Routine, Unit};
 
@@ -59,24 +63,19 @@ struct Actor<'m> {
     index: usize,
     module: &'m Module,
     plan: Plan<'m>,
+    heap: ringhold_compiler::heap::Plan,
     /// One for each function.
     facts: Vec<Facts>,
     layout: Layout,
 }
 
 /// Compiles the actors of a file that has passed all checks.
-pub fn compile(
-    modules: &[Module],
-    declared: &[Declared],
-    processor: Processor,
-    problems: &mut Problems,
-) -> Option<Program> {
-    let actor = |(index, (module, declared))| Actor {
-        index,
-        module,
-        plan: Plan::of_actor(module, Target::Native),
-        facts: Facts::of_functions(module),
-        layout: layout_of(module, declared),
+pub fn compile(file: &File, declared: &[Declared], processor: Processor, problems: &mut Problems) -> Option<Program> {
+    let modules = &file.actors;
+    let actor = |(index, (module, declared))| {
+        let heap = ringhold_compiler::heap::Plan::of_actor(module);
+        let (plan, facts) = (Plan::of_actor(module, Target::Native), Facts::of_functions(module));
+        Actor { index, module, plan, facts, layout: layout_of(module, declared, &heap.types), heap }
     };
     let actors: Vec<Actor> = modules.iter().zip(declared).enumerate().map(actor).collect();
     let mut unit = Unit::new(&actors, processor).map_err(|why| problems.at(modules[0].ident.span(), why)).ok()?;
@@ -94,7 +93,9 @@ pub fn compile(
         let frames_bytes = Some(unit.stack_bytes(entries[0])).filter(|bytes| *bytes > USUAL_FRAMES_BYTES);
         let stack_bytes = large::stack_bytes(module).max(frames_bytes.unwrap_or(0));
         limits::check_stack(module, stack_bytes, problems);
-        let source = cuda::emit(module);
+        let handler_line = module.reported_line(line(module.functions[module.handle].ident.span()));
+        let heap = module.grows_at.map(|_| HeapUse { handler_line, code_hash: file.code_hash(module) });
+        let source = if heap.is_some() { cuda::Source::default() } else { cuda::emit(module) };
         types.push(CompiledType {
             schema: declared.schema.clone(),
             version: module.version,
@@ -110,6 +111,7 @@ pub fn compile(
             cuda_functions: source.functions,
             log_lines: module.log_lines.clone(),
             causes: causes_of(module),
+            heap,
             entries: entries.map(|routine| unit.offset(routine)),
         });
     }
@@ -125,7 +127,8 @@ fn causes_of(module: &Module) -> Causes {
     Causes::new(checks.collect(), module.renamed_causes.clone())
 }
 
-fn layout_of(module: &Module, declared: &Declared) -> Layout {
+/// `planned` are the types that the handler passes to the heap.
+fn layout_of(module: &Module, declared: &Declared, planned: &[Ty]) -> Layout {
     let (state, message) = (Ty::Struct(module.state), Ty::Enum(module.message));
     Layout {
         type_id: declared.schema.type_id(),
@@ -136,6 +139,10 @@ fn layout_of(module: &Module, declared: &Declared) -> Layout {
         state_askers: askers_in(module, &state),
         message_askers: askers_in(module, &message),
         messages_have_timers: layout::messages_have_timers(module),
+        state_grows: declared.schema.state.grows(),
+        messages_grow: declared.schema.message.grows(),
+        replies_grow: declared.schema.reply.grows(),
+        plans: planned.iter().map(|ty| ringhold_actor::heap::Plan::of(&schema::describe(module, ty))).collect(),
     }
 }
 
@@ -151,6 +158,14 @@ fn askers_in(module: &Module, ty: &Ty) -> Askers {
             item_bytes: layout::of(module, item).size as u32,
             length: *length,
         },
+        Ty::Struct(id) if layout::growing(module, ty).is_some() => {
+            let column = |field: &Field| if let Ty::Array(item, _) = &field.ty { Some((**item).clone()) } else { None };
+            let columns: Vec<Ty> = module.structs[*id].fields.iter().map_while(column).collect();
+            let width = |column: usize| columns.get(column).map_or(0, |item| layout::of(module, item).size as usize);
+            // No key has an asker.
+            let item = Box::new(askers_in(module, &columns[columns.len() - 1]));
+            Askers::Buffer { item, widths: Widths(width(0), width(1)) }
+        }
         Ty::Struct(id) => of_fields(&module.structs[*id].fields, layout::struct_fields(module, *id).offsets),
         Ty::Enum(id) => {
             let variants = module.enums[*id].variants.iter().enumerate();

@@ -202,7 +202,7 @@ impl Builder<'_, '_> {
             Max if is_signed(ty) => ins!(self.smax(a, b)),
             Min => ins!(self.umin(a, b)),
             Max => ins!(self.umax(a, b)),
-            Check(_) => unreachable!("a check has no value"),
+            Check(_) | Heap(_) => unreachable!("these do not compute a number"),
             Clamp => {
                 let (low, high) = (b, values[2]);
                 if !faults::known_bounds(&arguments[1], &arguments[2]) {

@@ -116,6 +116,7 @@ impl<'m> Builder<'_, 'm> {
             self.assign_local(local, &Val::Scalar(pointer));
         } else {
             self.assign_local(local, value);
+            self.own_buffers(local);
         }
     }
 }

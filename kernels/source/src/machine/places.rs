@@ -13,9 +13,16 @@ use ringhold_compiler::native::line;
 use super::builder::Builder;
 use super::context::Argument;
 use super::facts::is_by_reference;
+use super::heap::Item;
 use super::memory::{Address, Base, Offset};
 use super::shape::Shape;
 use super::values::{Home, Val};
+
+/// The way from a value to one of its parts.
+enum Step {
+    Within(Offset),
+    Item(Item),
+}
 
 impl Home {
     /// Returns the address of a home that is borrowed or indexed.
@@ -77,28 +84,36 @@ impl<'m> Builder<'_, 'm> {
             Ty::Ref(to, _) if is_through_pointer => self.shape(to),
             ty => self.shape(ty),
         };
-        let mut steps = Vec::new();
+        let mut steps: Vec<(Rc<Shape>, usize, Step)> = Vec::new();
         for projection in &place.projections {
             let index = if let Projection::Field { index, .. } = projection { *index } else { 0 };
             let member = shape.member(0, index);
-            let offset = match projection {
-                Projection::Field { .. } => Offset::Known(member.offset),
+            let step = match projection {
+                Projection::Field { .. } => Step::Within(Offset::Known(member.offset)),
+                // It replaces the step to the column. A later index may still change the buffer.
+                Projection::Index { index, length: 0, span, inside } => {
+                    let (value, (handle, column, _)) = (self.number(index)?, steps.pop().expect("a column is a field"));
+                    shape = handle;
+                    let index = self.resize(value, &index.ty, I64);
+                    Step::Item(Item { index, column, line: (!inside).then(|| line(*span)) })
+                }
                 Projection::Index { index, length, span, inside } => {
-                    self.index(index, *length, member.shape.bytes, (!inside).then(|| line(*span)))?
+                    Step::Within(self.index(index, *length, member.shape.bytes, (!inside).then(|| line(*span)))?)
                 }
             };
-            steps.push((std::mem::replace(&mut shape, member.shape), index, offset));
+            steps.push((std::mem::replace(&mut shape, member.shape), index, step));
         }
         let mut home = self.home_of(place.root);
         if is_through_pointer {
             let reference = self.view(&home);
             home = Home::Memory(Address::of(self.scalar(&reference, I64)));
         }
-        for (whole, index, offset) in steps {
-            home = match home {
-                Home::Fixed(value) => Home::Fixed(value.part(&whole, 0, index)),
-                Home::Fields(mut homes) => homes.swap_remove(index),
-                home => Home::Memory(self.shifted(home.address(), offset)),
+        for (whole, index, step) in steps {
+            home = match (home, step) {
+                (home, Step::Item(item)) => Home::Memory(self.item(home.address(), &whole, item)),
+                (Home::Fixed(value), _) => Home::Fixed(value.part(&whole, 0, index)),
+                (Home::Fields(mut homes), _) => homes.swap_remove(index),
+                (home, Step::Within(offset)) => Home::Memory(self.shifted(home.address(), offset)),
             };
         }
         Some(home)

@@ -19,7 +19,7 @@ fn compile(state: &str, items: &str, body: &str, processor: Processor) -> Progra
     );
     crate::on_large_stack(|| {
         let (file, declared, mut problems) = crate::checked(&source).unwrap();
-        super::compile(&file.actors, &declared, processor, &mut problems).unwrap()
+        super::compile(&file, &declared, processor, &mut problems).unwrap()
     })
 }
 

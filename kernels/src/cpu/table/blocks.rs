@@ -3,10 +3,14 @@
 //! The slot of such an actor has a [`Handle`] instead of a state. The handle refers to a *block*, which is either the packed state or,
 //! for an *open* actor, the state itself. Packed states are in slabs of size classes that all types share. Open ones are in a slab
 //! for each type. A block is a slot of its slab and begins with its actor's id, so sparse chunks are compacted as those of actors are.
+//! An open state that grows has an [`Arena`] instead.
 
+use std::collections::BTreeMap;
 use std::mem::offset_of;
 use std::ptr::NonNull;
 
+use ringhold_actor::heap::Arena;
+use ringhold_actor::id::{ActorId, Key, TypeId};
 use ringhold_actor::registry::{ActorType, STATE_BYTES_MAX};
 
 use super::index::Index;
@@ -23,6 +27,8 @@ const STEPS: usize = 8;
 const CLASSES: usize = class_of(2 * STATE_BYTES_MAX) + 1;
 /// Free blocks are kept for reuse until they exceed this size, and a quarter of the used ones.
 const FREE_BYTES_MIN: usize = 16 << 20;
+/// In place of a slab, this marks a handle that refers to the state in an arena.
+const IN_ARENA: u16 = u16::MAX;
 
 /// The content of the slot of an actor whose type packs. All zeros are a new actor.
 #[repr(C)]
@@ -82,7 +88,7 @@ fn class_bytes(class: usize) -> usize {
 /// Returns whether a state of this packed size fills so much of its layout that its actor always stays open.
 #[inline]
 pub fn is_dense(of: &ActorType, packed_bytes: usize) -> bool {
-    2 * packed_bytes >= of.state_bytes
+    2 * packed_bytes >= of.state_bytes && !of.packing.grows()
 }
 
 /// Returns the size of the block in which a state of this packed size rests.
@@ -137,7 +143,7 @@ impl Handle {
         // SAFETY: the block belongs to this handle, and has room for its state.
         unsafe {
             if self.is_open() {
-                return Some(Held::Open(state_of(block)));
+                return Some(Held::Open(if self.slab == IN_ARENA { block.as_ptr().cast() } else { state_of(block) }));
             }
             let packed = block.as_ptr().cast::<u8>().add(PACKED_AT);
             Some(Held::Packed(std::slice::from_raw_parts(packed, self.packed_bytes as usize)))
@@ -164,6 +170,16 @@ impl Handle {
     }
 }
 
+/// An open actor whose state grows.
+pub struct Opened {
+    /// The state and its buffers.
+    pub arena: Arena,
+    /// Beyond this size, the state must be packed to be measured.
+    pub plain_bytes_max: usize,
+    /// Whether it has had a message since the last cut.
+    pub is_used: bool,
+}
+
 /// The blocks of a worker's actors.
 pub struct Blocks {
     /// The size classes, and then a slab for each type. Empty if no type packs.
@@ -174,6 +190,9 @@ pub struct Blocks {
     free_bytes: usize,
     /// The part of `free_bytes` that tidying could not return.
     untidy_bytes: usize,
+    opened: BTreeMap<(TypeId, Key), Opened>,
+    /// The size of their arenas.
+    opened_bytes: usize,
 }
 
 impl Blocks {
@@ -183,12 +202,25 @@ impl Blocks {
         let sizes = classes.chain(types.iter().map(|of| of.state_bytes));
         let is_needed = types.iter().any(|of| of.packing.is_used());
         let slabs = sizes.filter(|_| is_needed).map(|bytes| Slab::new(bytes, None)).collect();
-        Blocks { slabs, bytes: 0, used_bytes: 0, free_bytes: 0, untidy_bytes: 0 }
+        Blocks {
+            slabs,
+            bytes: 0,
+            used_bytes: 0,
+            free_bytes: 0,
+            untidy_bytes: 0,
+            opened: BTreeMap::new(),
+            opened_bytes: 0,
+        }
     }
 
     /// Returns the memory held, including free blocks.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.opened_bytes
+    }
+
+    /// Returns the size of all arenas.
+    pub fn opened_bytes(&self) -> usize {
+        self.opened_bytes
     }
 
     /// Returns the size of the blocks that hold a state.
@@ -225,15 +257,50 @@ impl Blocks {
         Some(())
     }
 
+    /// Replaces an actor's block by an arena with its state.
+    ///
+    /// # Safety
+    /// As for [`Blocks::replace`].
+    pub unsafe fn open(&mut self, slot: NonNull<Slot>, mut opened: Opened) {
+        // SAFETY: the caller's.
+        let (id, handle) = unsafe {
+            self.free(slot);
+            (slot.as_ref().id(), Handle::of(slot))
+        };
+        handle.block = NonNull::new(opened.arena.state().cast());
+        handle.slab = IN_ARENA;
+        self.opened_bytes += opened.arena.bytes();
+        self.opened.insert((id.type_id, id.key), opened);
+    }
+
+    /// Returns the arena of an open actor that gets a message.
+    pub fn use_opened(&mut self, id: ActorId) -> &mut Opened {
+        let opened = self.opened.get_mut(&(id.type_id, id.key)).expect("the actor is open");
+        opened.is_used = true;
+        opened
+    }
+
+    /// Appends the actors that have not used their arenas since the last call.
+    pub fn list_idle(&mut self, idle: &mut Vec<ActorId>) {
+        for (&(type_id, key), opened) in &mut self.opened {
+            if !std::mem::take(&mut opened.is_used) {
+                idle.push(ActorId::new(type_id, key));
+            }
+        }
+    }
+
     /// Frees an actor's block, if it has one.
     ///
     /// # Safety
     /// As for [`Blocks::replace`].
     pub unsafe fn free(&mut self, slot: NonNull<Slot>) {
         // SAFETY: the caller's.
-        let handle = unsafe { Handle::of(slot) };
+        let (id, handle) = unsafe { (slot.as_ref().id(), Handle::of(slot)) };
         let number = usize::from(std::mem::take(&mut handle.slab));
-        if let Some(block) = handle.block.take() {
+        let Some(block) = handle.block.take() else { return };
+        if number == usize::from(IN_ARENA) {
+            self.opened_bytes -= self.opened.remove(&(id.type_id, id.key)).expect("the actor is open").arena.bytes();
+        } else {
             self.change(number, |slab| slab.give_back(block));
             self.used_bytes -= self.slabs[number].slot_bytes;
         }
@@ -284,7 +351,7 @@ impl Blocks {
 }
 
 const _: () = assert!(size_of::<Handle>() == 16 && PACKED_AT == 12);
-const _: () = assert!(CLASSES + ringhold_actor::registry::TYPES_MAX <= u16::MAX as usize);
+const _: () = assert!(CLASSES + ringhold_actor::registry::TYPES_MAX <= IN_ARENA as usize);
 
 #[cfg(test)]
 mod tests {

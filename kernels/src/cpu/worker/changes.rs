@@ -41,7 +41,7 @@ pub(super) struct Changes {
     owed_list: Vec<NonNull<Slot>>,
     /// The cut's records that have been captured so far.
     pub records: Vec<u8>,
-    /// The captured actors that are open, and need not stay so.
+    /// The actors that are open, and need not stay so.
     pub to_close: Vec<ActorId>,
     scratch: Scratch,
     registry: Arc<Registry>,
@@ -225,7 +225,7 @@ impl Changes {
         };
         checkpoint::push_stored(&mut self.records, held.id(), held.handled, held.faults, Stored::Packed(packed));
         let stays_dense = is_dense(of, handle.packed_bytes as usize) && is_dense(of, packed.len());
-        if handle.is_open() && !stays_dense {
+        if handle.is_open() && !stays_dense && !of.packing.grows() {
             self.to_close.push(held.id());
         }
     }

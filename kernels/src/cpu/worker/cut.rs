@@ -254,6 +254,7 @@ impl Worker {
     fn capture(&mut self, epoch: u64, inbox_end: u64) {
         self.cuts.is_streaming = true;
         let out = &mut self.cuts.tail;
+        self.table.blocks.list_idle(&mut self.changes.to_close);
         self.changes.cut(&self.table, self.segment.node().whole.load(Relaxed) != 0, out);
 
         let mut queued = |phase, header: &Header, payload: &[u8]| {

@@ -186,7 +186,9 @@ impl Worker {
     pub(super) fn handle_asked(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, asked: RunFlags) {
         // SAFETY: as for `run_on`.
         let actor = unsafe { self.hot.get_unchecked(slot.as_ref().type_index as usize) };
-        if actor.packs {
+        if actor.grows {
+            self.call_growing(actor.run, actor.flags | asked, slot, at);
+        } else if actor.packs {
             self.call_packed(actor.run, actor.flags | asked, slot, at);
         } else {
             self.call(actor.run, actor.flags | asked, slot, at);

@@ -25,26 +25,20 @@ impl Worker {
         // SAFETY: the slot came from the table just now.
         let held = unsafe { slot.as_ref() };
         let actor = &self.registry.types()[held.type_index as usize];
-        let about = Inspected {
-            state_bytes: actor.state_bytes as u32,
-            offset,
-            handled: held.handled,
-            faults: held.faults,
-            worker: self.index as u32,
-        };
-        let from = offset as usize;
-        if from >= actor.state_bytes {
-            return self.send_piece(header, about, &[]);
+        let about =
+            Inspected { state_bytes: 0, offset, handled: held.handled, faults: held.faults, worker: self.index as u32 };
+        if offset == Inspected::NO_BYTES {
+            return self.send_piece(header, Inspected { state_bytes: actor.state_bytes as u32, ..about }, &[]);
         }
-        let to = actor.state_bytes.min(from + room);
         let begun = self.inspection.take_if(|begun| offset > 0 && begun.id == header.to());
         let inspection = begun.unwrap_or_else(|| {
             // SAFETY: the slot holds an actor of this type.
             let bytes = unsafe { scratch::encode(actor, slot) };
-            Inspection { id: header.to(), about, bytes }
+            Inspection { id: header.to(), about: Inspected { state_bytes: bytes.len() as u32, ..about }, bytes }
         });
-        self.send_piece(header, Inspected { offset, ..inspection.about }, &inspection.bytes[from..to]);
-        if to < inspection.bytes.len() {
+        let rest = inspection.bytes.get(offset as usize..).unwrap_or_default();
+        self.send_piece(header, Inspected { offset, ..inspection.about }, &rest[..rest.len().min(room)]);
+        if rest.len() > room {
             self.inspection = Some(inspection);
         }
     }

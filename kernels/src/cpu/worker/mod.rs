@@ -10,6 +10,7 @@
 mod changes;
 mod cut;
 mod dispatch;
+mod growing;
 mod inspect;
 mod packed;
 mod reject;
@@ -114,6 +115,8 @@ struct Hot {
     in_place: u32,
     /// Whether the states are packed.
     packs: bool,
+    /// Whether the states grow.
+    grows: bool,
     /// The flags with which each run begins.
     flags: RunFlags,
     actors: u64,
@@ -169,6 +172,7 @@ pub fn workers(segment: &Arc<Segment>, registry: &Arc<Registry>, bells: &Bells) 
         plain: plain(t),
         in_place: if t.packing.is_used() { u32::MAX } else { plain(t) },
         packs: t.packing.is_used(),
+        grows: t.packing.grows(),
         flags: if t.undoes_effects { RunFlags::UNDOABLE } else { RunFlags::default() },
         actors: 0,
         handled: 0,
@@ -226,6 +230,7 @@ impl Worker {
         telemetry.beat_us.store(now_us, Relaxed);
         self.watch.begin_step(now_us);
         self.has_progressed = false;
+        self.outbox.heap.spare_bytes = self.segment.node().spare_bytes.load(Relaxed);
 
         if self.cuts.are_due(&self.segment)
             && let Some(still) = self.step_for_cuts(now_us)

@@ -11,6 +11,8 @@
 use std::ptr::NonNull;
 use std::sync::atomic::Ordering::Relaxed;
 
+use ringhold_actor::cause::Site;
+use ringhold_actor::heap::Excess;
 use ringhold_actor::message::{Header, Reason};
 use ringhold_actor::outbox::RunFlags;
 use ringhold_actor::queue::parts;
@@ -30,7 +32,7 @@ const CACHE_BYTES_MIN: usize = 8 << 20;
 
 /// Whether the limits on memory apply to a new block.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Limits {
+pub(super) enum Limits {
     Apply,
     /// The state was accepted earlier.
     Ignore,
@@ -81,7 +83,7 @@ impl Worker {
         is_valid
     }
 
-    /// Packs the open actors that a cut has captured, unless they are dense.
+    /// Packs the open actors that a cut has listed, unless they are dense.
     #[cold]
     pub(super) fn close_captured(&mut self) {
         while let Some(id) = self.changes.to_close.pop() {
@@ -111,7 +113,7 @@ impl Worker {
 
     /// Makes the packed state in the scratch that of the actor. Changes nothing if it fails.
     #[inline(always)]
-    fn keep(&mut self, slot: NonNull<Slot>, limits: Limits) -> Result<(), Reason> {
+    pub(super) fn keep(&mut self, slot: NonNull<Slot>, limits: Limits) -> Result<(), Reason> {
         // SAFETY: the caller got the slot from the table, and its type packs.
         let (type_index, handle) = unsafe { (slot.as_ref().type_index as usize, Handle::of(slot)) };
         let packed = self.scratch.packed();
@@ -197,7 +199,11 @@ impl Worker {
         // SAFETY: as for `keep`.
         let (held, handle) = unsafe { (slot.as_ref(), Handle::of(slot)) };
         let of = &self.registry.types()[held.type_index as usize];
-        if handle.is_open() && !is_dense(of, handle.packed_bytes as usize) { of.state_bytes } else { 0 }
+        if handle.is_open() && !is_dense(of, handle.packed_bytes as usize) && !of.packing.grows() {
+            of.state_bytes
+        } else {
+            0
+        }
     }
 
     /// Takes the memory for a block from the node's spare memory. Returns false if there is too little.
@@ -221,11 +227,13 @@ impl Worker {
 
     /// Undoes a run whose state has no room. The actor still has its state from before.
     #[cold]
-    fn refuse_growth(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, reason: Reason) {
+    pub(super) fn refuse_growth(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, reason: Reason) {
         // SAFETY: as for `keep`, and for `run` in `dispatch.rs`.
         let (held, handle, (_, payload)) = unsafe { (slot.as_ref(), Handle::of(slot), parts(at)) };
         let of = &self.registry.types()[held.type_index as usize];
-        if of.has_timer.as_ref().is_some_and(|has_timer| has_timer(payload))
+        if let Some(has_timer) = &of.has_timer
+            && let payload = &of.messages.unpack(payload).unwrap_or_default()
+            && has_timer(payload)
             && let Some(Held::Packed(packed)) = handle.block()
         {
             let mut state = Vec::new();
@@ -235,7 +243,9 @@ impl Worker {
             of.packing.pack(&state, &mut marked);
             handle.write(&marked);
         }
+        let site =
+            of.heap.filter(|_| reason.is_fault()).map(|of| Site { line: of.handler_line, check: Excess::State as u8 });
         self.count_fault(slot);
-        self.undo_run(at, reason, None);
+        self.undo_run(at, reason, site);
     }
 }

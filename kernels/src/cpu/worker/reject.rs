@@ -19,6 +19,11 @@ use crate::cpu::table::Slot;
 impl Worker {
     #[cold]
     pub(super) fn handle_failed_run(&mut self, slot: NonNull<Slot>, at: NonNull<Header>, ran: RunResult) {
+        if let Some((excess, line)) = ran.as_excess() {
+            self.count_fault(slot);
+            let site = excess.reason().is_fault().then_some(Site { line, check: excess as u8 });
+            return self.undo_run(at, excess.reason(), site);
+        }
         let Some(fault) = ran.as_fault() else {
             return self.not_handled(at, Reason::Malformed, None);
         };

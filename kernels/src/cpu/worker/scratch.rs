@@ -9,6 +9,7 @@ use std::slice::{from_raw_parts, from_raw_parts_mut};
 use ringhold_actor::message::{HEADER_BYTES, Header};
 use ringhold_actor::queue::parts;
 use ringhold_actor::registry::ActorType;
+use ringhold_actor::schema::growing::TooLarge;
 use ringhold_actor::schema::packed::{Invalid, Stored, payload};
 
 use crate::cpu::table::blocks::{Handle, Held};
@@ -28,7 +29,7 @@ pub(super) struct Scratch {
 }
 
 impl Scratch {
-    /// Returns a message in its plain form. If it was packed, the result is valid until the next call.
+    /// Returns a message in its plain form, unless its layout grows. If it was packed, the result is valid until the next call.
     ///
     /// # Safety
     /// A whole message lies at `at`.
@@ -36,7 +37,7 @@ impl Scratch {
     pub unsafe fn plain_message(&mut self, of: &ActorType, at: NonNull<Header>) -> Result<NonNull<Header>, Invalid> {
         // SAFETY: the caller's.
         let (header, packed) = unsafe { parts(at) };
-        if !payload::is_packed(packed) {
+        if !payload::is_packed(packed) || of.messages.grows() {
             return Ok(at);
         }
         let bytes = of.messages.unpacked_bytes(packed);
@@ -90,11 +91,22 @@ impl Scratch {
     /// `state` is a valid state of the type.
     #[inline]
     pub unsafe fn pack(&mut self, of: &ActorType, state: *const u8) -> &[u8] {
+        // SAFETY: the caller's.
+        unsafe { self.try_pack(of, state) }.expect("a run that makes a state too large is undone");
+        &self.packed
+    }
+
+    /// Like [`Scratch::pack`], for a state that may have grown too large.
+    ///
+    /// # Safety
+    /// As for [`Scratch::pack`].
+    #[inline]
+    pub unsafe fn try_pack(&mut self, of: &ActorType, state: *const u8) -> Result<(), TooLarge> {
         self.packed.clear();
         // SAFETY: the caller's.
         unsafe {
             if of.has_c_layout {
-                of.packing.pack_memory(from_raw_parts(state.cast(), of.state_bytes), &mut self.packed);
+                of.packing.pack_memory(from_raw_parts(state.cast(), of.state_bytes), &mut self.packed)?;
             } else {
                 // Packing reads only the bytes that this writes.
                 self.encoded.resize(of.state_bytes, 0);
@@ -102,14 +114,17 @@ impl Scratch {
                 of.packing.pack(&self.encoded, &mut self.packed);
             }
         }
-        &self.packed
+        Ok(())
     }
 
     /// Makes a stored state [`Scratch::packed`], if its type packs. Returns whether it is valid.
     pub fn take(&mut self, of: &ActorType, state: Stored<'_>) -> bool {
-        match of.packing.stored(state, &mut self.encoded) {
+        match if of.packing.grows() { state } else { of.packing.stored(state, &mut self.encoded) } {
             Stored::Packed(packed) => packed.clone_into(&mut self.packed),
             Stored::Plain(_) => return false,
+        }
+        if of.packing.grows() {
+            return of.packing.plain(Stored::Packed(&self.packed), &mut self.encoded).is_ok();
         }
         // The result is not used, so the buffer need not be cleared.
         self.encoded.resize(of.state_bytes, 0);
@@ -153,8 +168,11 @@ pub(super) unsafe fn encode(of: &ActorType, slot: NonNull<Slot>) -> Vec<u8> {
     // SAFETY: the caller's, and there is room for the bytes.
     unsafe {
         match if of.packing.is_used() { Handle::of(slot).held(of) } else { Held::Open(state_of(slot)) } {
+            Held::Open(state) if of.packing.grows() => {
+                of.packing.plain(Stored::Packed(Scratch::default().pack(of, state)), &mut bytes).expect(VALID);
+            }
             Held::Open(state) => (of.store)(state, bytes.as_mut_ptr()),
-            Held::Packed(packed) => of.packing.unpack(packed, &mut bytes).expect(VALID),
+            Held::Packed(packed) => _ = of.packing.plain(Stored::Packed(packed), &mut bytes).expect(VALID),
         }
     }
     bytes

@@ -16,7 +16,7 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, SHARDS, shard_of};
 use ringhold_actor::message::{HEADER_BYTES, Header, Kind};
 use ringhold_actor::queue::parts;
-use ringhold_actor::schema::packed;
+use ringhold_actor::schema::packed::{self, payload};
 
 use super::dispatch::publish_running;
 use super::{BACKLOG_UNIT_BYTES, Hot, Worker};
@@ -44,7 +44,7 @@ pub(super) struct Sweep {
     header: Header,
     /// The payload as it was sent, without the key of a receiver.
     payload: Vec<u8>,
-    /// The running tell: a header and the plain payload, aligned to words.
+    /// The running tell: a header and the payload, aligned to words. That is plain, unless its layout grows.
     message: Vec<u64>,
     wanted: [bool; SHARDS],
     /// How many of the worker's shards are not wanted. It receives messages for no others.
@@ -162,13 +162,22 @@ impl Worker {
         // SAFETY: as for `run` in `dispatch.rs`.
         let (header, sent) = unsafe { parts(like) };
         let of = self.registry.get(header.to().type_id);
-        let payload = of.and_then(|of| of.messages.unpack(sent).ok()).unwrap_or(sent.into());
+        let payload =
+            of.filter(|of| !of.messages.grows()).and_then(|of| of.messages.unpack(sent).ok()).unwrap_or(sent.into());
         let pass = self.registry.index_of(header.to().type_id).map(|type_index| {
             let of = &self.registry.types()[type_index];
             let key = of.schema.key_type();
-            let offsets = of.schema.state.key_at(key).zip(of.schema.message.key_at(key));
-            let key_text = offsets.filter(|_| payload.len() == of.message_bytes).map(|(in_state, in_message)| {
-                KeyText { in_state, in_message, bytes: key.bytes(), packs: of.packing.is_used() }
+            let in_message = if of.messages.grows() {
+                (payload::is_packed(&payload) && payload.len() >= payload::KEY_AT + key.bytes())
+                    .then_some(payload::KEY_AT)
+            } else {
+                of.schema.message.key_at(key).filter(|_| payload.len() == of.message_bytes)
+            };
+            let key_text = of.schema.state.key_at(key).zip(in_message).map(|(in_state, in_message)| KeyText {
+                in_state,
+                in_message,
+                bytes: key.bytes(),
+                packs: of.packing.is_used(),
             });
             Pass { type_index, cursor: self.table.cursor(type_index), key_text }
         });

@@ -8,6 +8,8 @@ use ringhold_actor::id::Form;
 use ringhold_actor::log_line::LINES_PER_MS;
 use ringhold_actor::message::{Header, Reason};
 use ringhold_actor::outbox::RunFlags;
+use ringhold_actor::queue::parts;
+use ringhold_actor::schema::packed::payload;
 
 use super::Worker;
 use crate::cpu::table::Slot;
@@ -191,7 +193,7 @@ impl Worker {
             };
             at = plain;
             // SAFETY: the scratch keeps the message until the next one runs.
-            if unsafe { at.as_ref() }.len() != of.message_bytes {
+            if payload::trailer(unsafe { parts(at) }.1, of.message_bytes) != Some(&[]) {
                 let Some(asker) = self.forwarded_asker(at) else {
                     return self.not_handled(at, Reason::Malformed, None);
                 };

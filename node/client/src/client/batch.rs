@@ -12,8 +12,8 @@ use std::time::Duration;
 use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::Recipient;
 use ringhold_actor::id::shard_of;
-use ringhold_actor::message::Kind;
-use ringhold_actor::schema::packed::payload::Codec;
+use ringhold_actor::message::{Kind, VALUE_BYTES_MAX};
+use ringhold_actor::schema::Type;
 use ringhold_wire::wire::ASKS_MAX;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -46,16 +46,16 @@ pub trait Messages: Sync {
     /// Writes a message into `payload`, which is zeroed, in the layout of its type.
     fn write(&self, row: usize, payload: &mut [u8]);
 
-    /// Returns the codec that packs the messages after they are written, if their layout is large.
+    /// Returns a message in its packed form, if its layout has one. That replaces [`Messages::write`].
     #[doc(hidden)]
-    fn codec(&self) -> Option<&Codec> {
+    fn packed(&self, _row: usize) -> Option<Vec<u8>> {
         None
     }
 
-    /// Returns the size of the replies' layout, or zero if it is unknown. Large replies narrow the window of asks.
+    /// Returns the layout of the replies, if it is known. Large replies narrow the window of asks.
     #[doc(hidden)]
-    fn reply_bytes(&self) -> usize {
-        0
+    fn reply_type(&self) -> Option<&Type> {
+        None
     }
 
     /// Returns the name of a message's receiver, for errors.
@@ -67,9 +67,12 @@ pub trait Messages: Sync {
 /// Returns a row's receiver, and its message as it is sent.
 pub(super) fn encode_row(messages: &(impl Messages + ?Sized), row: usize) -> (Recipient, Vec<u8>) {
     let (to, size) = messages.to(row);
-    let mut payload = vec![0; size];
-    messages.write(row, &mut payload);
-    (to, messages.codec().map(|codec| codec.pack(&payload).into_owned()).unwrap_or(payload))
+    let plain = || {
+        let mut payload = vec![0; size];
+        messages.write(row, &mut payload);
+        payload
+    };
+    (to, messages.packed(row).unwrap_or_else(plain))
 }
 
 /// Why a batch ended early.
@@ -145,7 +148,8 @@ impl Client {
         mut each: impl FnMut(usize, Result<&[u8], AskError>),
     ) -> Result<(), BatchError> {
         let (shared, limit) = (self.shared(), limit.min(LIMIT_MAX));
-        let mut window = Window { shared, answered: 0, asks: VecDeque::new(), extra: 0 };
+        let reply_bytes = messages.reply_type().map_or(Some(0), |of| (!of.grows()).then(|| of.size()));
+        let mut window = Window { shared, answered: 0, asks: VecDeque::new(), extra: 0, reply_bytes };
         while window.answered < messages.rows() {
             let Some(&(_, deadline)) = window.asks.front() else {
                 let sent = window.answered;
@@ -182,13 +186,16 @@ struct Window<'a> {
     asks: VecDeque<(Ticket, Instant)>,
     /// How far the window may exceed [`WINDOW`]: the number of quick answers since the last slow one.
     extra: usize,
+    /// The size of the replies' layout or, if that grows, of the largest reply so far.
+    reply_bytes: Option<usize>,
 }
 
 impl Window<'_> {
     /// Sends further asks. Returns how many, or `None` if there is no room or nothing to send.
     fn fill(&mut self, messages: &impl Messages, limit: Duration) -> Result<Option<usize>, Error> {
         let (next, is_wide) = (self.answered + self.asks.len(), self.asks.len() >= WINDOW);
-        let window = (WINDOW + if is_wide { self.extra } else { 0 }).min(window_max(messages.reply_bytes()));
+        let window = (WINDOW + if is_wide { self.extra } else { 0 })
+            .min(window_max(self.reply_bytes.unwrap_or(VALUE_BYTES_MAX)));
         let room = window.saturating_sub(self.asks.len());
         let deadline = Instant::now() + limit;
         let mut begun = |ticket| self.asks.push_back((ticket, deadline));
@@ -207,7 +214,10 @@ impl Window<'_> {
         while let Some(&(ticket, _)) = self.asks.front() {
             let row = self.answered;
             let answer = asks.poll(ticket, cx, |header, payload| match header.kind() {
-                Some(Kind::Reply) => each(row, Ok(payload)),
+                Some(Kind::Reply) => {
+                    self.reply_bytes = self.reply_bytes.max(Some(payload.len()));
+                    each(row, Ok(payload))
+                }
                 _ => each(row, Err(not_handled(header, payload, messages.name(row)))),
             });
             if answer.is_pending() {
@@ -276,8 +286,14 @@ impl Shared {
                 }
                 break;
             }
-            let packed = messages.codec().map(|_| encode_row(messages, row).1);
-            packed_bytes += packed.as_ref().map_or(0, |_| size);
+            let packed = messages.packed(row);
+            if let Some(packed) = &packed {
+                packed_bytes += size.max(packed.len());
+                match outbox.check(to, packed.len()) {
+                    Err(_) if pushed > 0 => break,
+                    checked => checked?,
+                }
+            }
             let size = packed.as_ref().map_or(size, Vec::len);
             let write = |payload: &mut [u8]| match &packed {
                 Some(packed) => payload.copy_from_slice(packed),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ringhold_actor::carry::differences;
 use ringhold_actor::schema::Schema;
+use ringhold_actor::schema::packed::Packing;
 use ringhold_table::{Filter, Row, state_hash};
 use ringhold_wire::wire::{
     Code, EDIT_WORK_LIMIT, EditOutcome, EditRequest, EditResponse, EditScope, EditStep, IMPORT_HEAD_BYTES,
@@ -116,7 +117,8 @@ impl Client {
             editor: Editor::new(self, schema, tenant, limit),
             existing,
             source: source.chars().take(SOURCE_CHARS_MAX).collect(),
-            state_bytes: schema.state.size(),
+            packing: Packing::of(&schema.state),
+            charged_bytes: 0,
             rows_max: None,
             rows: 0,
             has_timers: false,
@@ -135,7 +137,9 @@ pub struct Import {
     editor: Editor,
     existing: Existing,
     source: String,
-    state_bytes: usize,
+    packing: Packing,
+    /// The size of the batch, with each state in the larger of its two forms.
+    charged_bytes: usize,
     /// How many rows the node takes in this batch, once it has been asked.
     rows_max: Option<u64>,
     rows: u64,
@@ -190,19 +194,22 @@ impl Import {
         Row { key, handled, faults, state }: Row<'_>,
         timers: Option<&[u8]>,
     ) -> Result<(), Error> {
-        if state.len() != self.state_bytes {
-            let (name, has, wanted) = (&self.editor.schema.name, state.len(), self.state_bytes);
-            return Err(refusal(
-                Code::InvalidRequest,
-                format!("the row of {name} {key} has a state of {has} bytes, and its schema has {wanted}"),
-            ));
-        }
-        let row_bytes = IMPORT_HEAD_BYTES + state.len();
-        let is_full = |import: &Import, more_bytes: usize| {
-            import.rows_max.is_some_and(|rows_max| import.bytes.len() + more_bytes > rows_max as usize * row_bytes)
+        let (name, has, wanted) = (&self.editor.schema.name, state.len(), self.editor.schema.state.size());
+        let mut buffer = Vec::new();
+        let Ok(state) = self.packing.exported(state, &mut buffer) else {
+            let what = match self.packing.grows() {
+                true => "an invalid state".into(),
+                false => format!("a state of {has} bytes, and its schema has {wanted}"),
+            };
+            return Err(refusal(Code::InvalidRequest, format!("the row of {name} {key} has {what}")));
         };
-        // Timers take the room of rows.
-        if self.rows > 0 && is_full(self, row_bytes + timers.map_or(0, <[u8]>::len)) {
+        let row_bytes = IMPORT_HEAD_BYTES + wanted;
+        // Timers and tails take the room of rows.
+        let charged_bytes = IMPORT_HEAD_BYTES + has.max(state.len()) + timers.map_or(0, <[u8]>::len);
+        let is_full = |import: &Import, more_bytes: usize| {
+            import.rows_max.is_some_and(|rows_max| import.charged_bytes + more_bytes > rows_max as usize * row_bytes)
+        };
+        if self.rows > 0 && is_full(self, charged_bytes) {
             self.import_batch().await?;
         }
         if self.rows_max.is_none() {
@@ -214,6 +221,7 @@ impl Import {
         self.bytes.extend(timers.unwrap_or_default());
         self.has_timers = timers.is_some();
         self.rows += 1;
+        self.charged_bytes += charged_bytes;
         if is_full(self, row_bytes) { self.import_batch().await } else { Ok(()) }
     }
 
@@ -225,7 +233,7 @@ impl Import {
             .carry_out(EditStep::Import { batch, existing, has_timers: self.has_timers, source }, &self.bytes)
             .await?;
         self.bytes = Pieces::default();
-        (self.rows, self.rows_max) = (0, None);
+        (self.rows, self.charged_bytes, self.rows_max) = (0, 0, None);
         Ok(())
     }
 }

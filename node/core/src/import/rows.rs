@@ -11,7 +11,8 @@ use ringhold_actor::former::Version;
 use ringhold_actor::id::{ActorId, Form, Key, TypeId};
 use ringhold_actor::outbox::{SHARDS, shard_of};
 use ringhold_actor::plain::Plain;
-use ringhold_actor::registry::{ActorType, Registry};
+use ringhold_actor::registry::{ActorType, Registry, STATE_BYTES_MAX};
+use ringhold_actor::schema::packed::{Packing, Stored, payload};
 use ringhold_actor::schema::{Field, Type};
 use ringhold_actor::timer::TIMERS;
 use ringhold_table::{Row, state_hash};
@@ -60,14 +61,20 @@ impl RowLayout {
         self.former.map(|index| &self.actor().formers[index])
     }
 
-    /// Returns the size of a row as it comes.
+    fn packing(&self) -> &Packing {
+        self.version().map_or(&self.actor().packing, |version| &version.packing)
+    }
+
+    /// Returns the size of a row as it comes, without a tail.
     fn row_bytes(&self) -> usize {
         IMPORT_HEAD_BYTES + self.version().map_or(self.actor().state_bytes, |version| version.schema.state.size())
     }
 
-    /// Returns the size of a timer as it comes.
-    fn timer_bytes(&self) -> usize {
-        IMPORT_TIMER_BYTES + self.version().map_or(self.actor().message_bytes, |version| version.schema.message.size())
+    /// Takes the first of some timers, unless it is incomplete.
+    fn take_timer<'a>(&self, timers: &mut &'a [u8]) -> Option<&'a [u8]> {
+        let plain_bytes = self.version().map_or(self.actor().message_bytes, |version| version.schema.message.size());
+        let rest = payload::trailer(timers.get(IMPORT_TIMER_BYTES..)?, plain_bytes)?;
+        timers.split_off(..timers.len() - rest.len())
     }
 
     /// Returns how many rows fit into so many bytes, both before and after their conversion; at least one.
@@ -84,7 +91,7 @@ pub(super) struct RowBatch {
     has_timers: bool,
 }
 
-/// A row with its encoded timers, and all bytes of both.
+/// A row, whose state is [exported](Packing::exported), with its encoded timers, and all bytes of both.
 type Entry<'a> = (Row<'a>, &'a [u8], &'a [u8]);
 
 impl RowBatch {
@@ -113,14 +120,17 @@ impl RowBatch {
 
     /// Ends before a row that is incomplete.
     fn rows(&self) -> impl Iterator<Item = Entry<'_>> {
-        let (row_bytes, timer_bytes) = (self.layout.row_bytes(), self.layout.timer_bytes());
+        let packing = self.layout.packing();
         let mut rest = &self.rows.bytes[..];
         std::iter::from_fn(move || {
-            let (bytes, mut after) = rest.split_at_checked(row_bytes)?;
+            let state_bytes = packing.exported_bytes(rest.get(IMPORT_HEAD_BYTES..)?)?;
+            let (bytes, mut after) = rest.split_at_checked(IMPORT_HEAD_BYTES + state_bytes)?;
             let mut timers: &[u8] = &[];
             if self.has_timers {
                 let (count, behind) = after.split_first_chunk()?;
-                (timers, after) = behind.split_at_checked(u32::from_le_bytes(*count) as usize * timer_bytes)?;
+                after = behind;
+                (0..u32::from_le_bytes(*count)).try_for_each(|_| self.layout.take_timer(&mut after).map(drop))?;
+                timers = &behind[..behind.len() - after.len()];
             }
             let all = &rest[..rest.len() - after.len()];
             rest = after;
@@ -184,7 +194,7 @@ impl RowBatch {
     }
 
     /// Decodes the timers of a row, with their messages in the present layout.
-    fn timers_of(&self, actor: &ActorType, key: Key, encoded: &[u8]) -> Result<Vec<ImportedTimer>, String> {
+    fn timers_of(&self, actor: &ActorType, key: Key, mut encoded: &[u8]) -> Result<Vec<ImportedTimer>, String> {
         let invalid =
             |why: String| format!("cannot restore a timer of {} {key}: {why}. {DROP_TIMERS}", actor.schema.name);
         let decode = |bytes: &[u8]| {
@@ -197,10 +207,7 @@ impl RowBatch {
             let payload = plain.ok_or_else(|| invalid("its message is invalid".into()))?.into_owned();
             Ok(ImportedTimer { key, due_us: word(bytes, 0), stamp: word(bytes, 8), payload })
         };
-        if encoded.is_empty() {
-            return Ok(Vec::new());
-        }
-        encoded.chunks_exact(self.layout.timer_bytes()).map(decode).collect()
+        std::iter::from_fn(|| self.layout.take_timer(&mut encoded)).map(decode).collect()
     }
 
     /// Returns the state of a row in the present layout.
@@ -213,9 +220,17 @@ impl RowBatch {
                 "it counts {handled} messages and {faults} faults, more than an actor can have"
             )));
         }
-        let state = match self.layout.former.map(|index| &actor.formers[index]) {
-            None => Cow::Borrowed(row.state),
-            Some(former) => Cow::Owned(former.state(row.state).map_err(|why| {
+        let state = match (self.layout.version(), self.layout.packing().imported(row.state)) {
+            (None, Stored::Plain(plain)) => Cow::Borrowed(plain),
+            (None, packed) => {
+                let mut plain = Vec::new();
+                let unpacked = actor.packing.plain(packed, &mut plain).map(drop);
+                unpacked.map_err(|_| {
+                    invalid(format!("its state is invalid, or takes more than {} MiB", STATE_BYTES_MAX >> 20))
+                })?;
+                Cow::Owned(plain)
+            }
+            (Some(former), stored) => Cow::Owned(former.stored_state(stored).map_err(|why| {
                 invalid(format!(
                     "its state of version {} cannot be converted to the current version: {why}",
                     former.version
@@ -258,26 +273,10 @@ fn is_asker(id: ActorId, registry: &Registry) -> bool {
 
 /// Sets those ids, askers and timers in a valid value to zero that do not stay.
 fn retain_ids(of: &Type, bytes: &mut [u8], stays: &mut dyn FnMut(ActorId) -> bool) {
-    let fields = match of {
-        Type::ActorId => {
-            let bytes = &mut bytes[..ActorId::SIZE];
-            if ActorId::from_bytes(bytes).is_some_and(|id| !stays(id)) {
-                bytes.fill(0);
-            }
-            return;
+    for at in of.id_offsets(bytes) {
+        let id = &mut bytes[at..][..ActorId::SIZE];
+        if ActorId::from_bytes(id).is_some_and(|id| !stays(id)) {
+            id.fill(0);
         }
-        Type::Array(item, length) if has_ids(item) => {
-            let items = (0..*length as usize).map(|index| index * item.size());
-            return items.for_each(|at| retain_ids(item, &mut bytes[at..], stays));
-        }
-        Type::Struct(of) => &of.fields,
-        Type::Enum(of) => {
-            let tag = u32::from_le_bytes(*bytes.first_chunk().expect("an enum has a tag"));
-            &of.variants[tag as usize].fields
-        }
-        _ => return,
-    };
-    for field in fields {
-        retain_ids(&field.ty, &mut bytes[field.offset as usize..], stays);
     }
 }

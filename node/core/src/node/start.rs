@@ -73,7 +73,7 @@ impl Node {
             let sharing = Sharing::of(&config.devices);
             let planned = match deployer.as_ref().and_then(|deployer| deployer.take_planned()) {
                 Some(planned) => planned,
-                None => plan_devices(config, &*makers, &storage)?,
+                None => plan_devices(config, &registry, &*makers, &storage)?,
             };
             let decided = config::Devices(planned.iter().map(|planned| planned.device.clone()).collect());
             let config = &Config { devices: decided, ..config.clone() };
@@ -278,8 +278,20 @@ impl Node {
 }
 
 /// Decides which devices the node runs.
-fn plan_devices(config: &Config, makers: &dyn Devices, storage: &Storage) -> Result<Vec<Planned>, Error> {
-    let mut planned = makers.plan(&config.devices)?;
+fn plan_devices(
+    config: &Config,
+    registry: &Registry,
+    makers: &dyn Devices,
+    storage: &Storage,
+) -> Result<Vec<Planned>, Error> {
+    let mut wanted = config.devices.clone();
+    // A GPU cannot run values that grow.
+    for device in
+        wanted.0.iter_mut().filter(|device| device.kind == config::DeviceKind::Auto && registry.growing().is_some())
+    {
+        device.kind = config::DeviceKind::Cpu;
+    }
+    let mut planned = makers.plan(&wanted)?;
     if let Some(devices) =
         storage.checkpoints.as_ref().and_then(|s| as_they_were(&config.devices, &planned, &s.devices()))
     {

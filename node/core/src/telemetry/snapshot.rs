@@ -63,7 +63,7 @@ fn sum_over_devices(router: &Router, counts: impl Fn(&Dispatcher) -> Vec<TypeFig
 }
 
 /// Returns the memory that each type's actors take on the node's devices, in the order of [`actor_types`].
-pub(crate) fn type_bytes(router: &Router) -> Vec<u64> {
+fn type_bytes(router: &Router) -> Vec<u64> {
     let mut sums = vec![0; router.registry.types().len()];
     for device in router.routes.present() {
         for (sum, bytes) in sums.iter_mut().zip(device.dispatcher.lock().type_bytes()) {
@@ -76,16 +76,17 @@ pub(crate) fn type_bytes(router: &Router) -> Vec<u64> {
 /// Returns each actor type with all counters of the node's devices.
 pub(super) fn type_figures(router: &Router) -> Vec<(ActorType, TypeFigures)> {
     let figures = sum_over_devices(router, Dispatcher::type_counts);
-    let types = router.registry.types().iter().zip(figures);
+    let types = router.registry.types().iter().zip(figures).zip(type_bytes(router));
     let is_translated = router.registry.source_text().is_some_and(|source| is_translation(&source.text));
     types
-        .map(|(t, figures)| {
+        .map(|((t, figures), memory_bytes)| {
             let about = ActorType {
                 type_id: t.type_id,
                 layout_hash: t.layout_hash,
                 schema: t.schema.clone(),
                 is_python: is_translated && router.registry.source_types().iter().any(|of| of.type_id == t.type_id),
                 actors: figures.actors,
+                memory_bytes,
                 handled: figures.handled,
                 faults: figures.faults,
             };

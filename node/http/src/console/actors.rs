@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringhold_actor::registry::ACTOR_OVERHEAD_BYTES;
 use ringhold_client::client;
 use ringhold_client::client::admin::nodes::Nodes;
 use ringhold_client::client::admin::{ActorType, Busy, NodeNumber};
@@ -49,7 +48,7 @@ pub async fn types(nodes: &Arc<Nodes>, earlier: &Mutex<Earlier>) -> Answer {
             "name": name,
             "about": each[0].1.schema.about,
             "actors": sum(|of| of.actors),
-            "memory_bytes": sum(|of| of.actors * (ACTOR_OVERHEAD_BYTES as u64 + (of.schema.state.size() as u64).next_multiple_of(8))),
+            "memory_bytes": sum(|of| of.memory_bytes),
             "handled": sum(|of| of.handled),
             "handled_per_s": per_second,
             "faults": sum(|of| of.faults),

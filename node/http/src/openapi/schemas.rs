@@ -1,7 +1,7 @@
 //! JSON Schemas of the values of actors, as [`ringhold_actor::json`] writes them.
 
 use ringhold_actor::json::{TypeNames, from_bytes, may_be_null};
-use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type};
+use ringhold_actor::schema::{Collection, Enum, Field, Out, Scalar, Shape, Type};
 use ringhold_actor::time;
 use serde_json::{Map, Value, json};
 
@@ -77,6 +77,7 @@ impl Schemas {
             Shape::Text(bytes) => {
                 json!({"type": "string", "maxLength": bytes, "description": format!("Up to {bytes} bytes of UTF-8, without NUL.")})
             }
+            Shape::String => json!({"type": "string"}),
             Shape::Time(time::Kind::Timestamp) => json!({"type": "string", "format": "date-time"}),
             Shape::Time(time::Kind::Duration) => json!({
                 "type": "string",
@@ -114,7 +115,7 @@ impl Schemas {
         schema["required"] = needed.map(|field| field.name.as_str()).collect();
         for field in fields.iter().filter(|field| field.default.is_some()) {
             let mut bytes = vec![0; field.ty.size()];
-            field.write_initial(&mut bytes);
+            field.write_initial(&mut Out::new(&mut bytes));
             schema["properties"][&field.name]["default"] = from_bytes(&field.ty, &bytes, &TypeNames::default()).into();
         }
         schema
@@ -147,25 +148,30 @@ impl Schemas {
     }
 
     fn collection(&mut self, actor: &str, layout: &Collection) -> Value {
-        match layout.columns[..] {
+        let mut schema = match layout.columns[..] {
             [(_, key), (_, value)] if layout.has_named_keys() => {
                 let about = format!("A map. Its keys are of the type `{}`, written as text.", key.name());
                 let values = self.of(actor, value);
-                json!({"type": "object", "description": about, "maxProperties": layout.capacity, "additionalProperties": values})
+                json!({"type": "object", "description": about, "additionalProperties": values})
             }
             [(_, item)] if layout.is_set() => {
                 let items = self.of(actor, item);
-                json!({"type": "array", "description": "A set.", "maxItems": layout.capacity, "uniqueItems": true, "items": items})
+                json!({"type": "array", "description": "A set.", "uniqueItems": true, "items": items})
             }
             _ => {
                 let mut cells: Vec<Value> = layout.columns.iter().map(|(_, ty)| self.of(actor, ty)).collect();
                 let (about, item) = match layout.is_map() {
                     true => ("A map, as pairs of key and value.", tuple(cells)),
+                    false if layout.grows() => ("A list.", cells.remove(0)),
                     false => ("A ring, the oldest item first.", cells.remove(0)),
                 };
-                json!({"type": "array", "description": about, "maxItems": layout.capacity, "items": item})
+                json!({"type": "array", "description": about, "items": item})
             }
+        };
+        if !layout.grows() {
+            schema[if layout.has_named_keys() { "maxProperties" } else { "maxItems" }] = layout.capacity.into();
         }
+        schema
     }
 
     fn float(&mut self, format: &str) -> Value {

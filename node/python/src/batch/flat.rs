@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringhold_actor::id::{Form, Key, KeyType, UntypedKey};
 use ringhold_actor::plain::Plain;
-use ringhold_actor::schema::{Enum, Field, HELD, Struct, Type, Variant};
+use ringhold_actor::schema::{Enum, Field, HELD, Out, Struct, Type, Variant};
 use ringhold_actor::time::Timestamp;
 use ringhold_client::client::{Event, Rows, Selection, Untyped};
 use ringhold_table::Row;
@@ -28,6 +28,8 @@ struct Transfer {
     from: usize,
     to: usize,
     size: usize,
+    /// The field's type, if that grows.
+    growing: Option<Type>,
     /// Whether the column is an `Option` around the field.
     is_wrapped: bool,
 }
@@ -76,7 +78,14 @@ impl Flat {
                         offset
                     }
                 };
-                of_variant.push(Transfer { from: field.offset as usize, to, size: field.ty.size(), is_wrapped });
+                let growing = field.ty.grows().then(|| field.ty.clone());
+                of_variant.push(Transfer {
+                    from: field.offset as usize,
+                    to,
+                    size: field.ty.size(),
+                    growing,
+                    is_wrapped,
+                });
             }
             transfers.push(of_variant);
         }
@@ -112,22 +121,26 @@ impl Flat {
     }
 
     /// Packs a row for each item. `fill` writes the item into a state of zeros, and returns its key.
-    fn pack<T>(&self, items: impl Iterator<Item = T>, fill: impl Fn(T, &mut [u8]) -> UntypedKey) -> Rows {
-        let (mut state, mut packed) = (vec![0; self.state.size()], Vec::new());
+    fn pack<T>(&self, items: impl Iterator<Item = T>, fill: impl Fn(T, &mut Vec<u8>) -> UntypedKey) -> Rows {
+        let (mut state, mut rows) = (Vec::new(), Rows::empty(self.selection.clone()));
         for item in items {
-            state.fill(0);
+            state.clear();
+            state.resize(self.state.size(), 0);
             let UntypedKey { key, form } = fill(item, &mut state);
-            self.selection.pack(&Row { key, handled: form.join(0), faults: 0, state: &state }, &mut packed);
+            rows.push(&Row { key, handled: form.join(0), faults: 0, state: &state });
         }
-        Rows::new(self.selection.clone(), packed).expect("whole rows were packed")
+        rows
     }
 
-    fn copy(&self, tag: usize, reply: &[u8], state: &mut [u8]) {
+    fn copy(&self, tag: usize, reply: &[u8], state: &mut Vec<u8>) {
         state[..TAG_BYTES].copy_from_slice(&(tag as u32).to_le_bytes());
-        for &Transfer { from, to, size, is_wrapped } in &self.transfers[tag] {
+        for &Transfer { from, to, size, ref growing, is_wrapped } in &self.transfers[tag] {
             state[to] = u8::from(is_wrapped);
             let to = if is_wrapped { to + TAG_BYTES } else { to };
-            state[to..][..size].copy_from_slice(&reply[from..][..size]);
+            match growing {
+                Some(ty) => Out::unlimited(state, to).put_copy(ty, &reply[from..]),
+                None => state[to..][..size].copy_from_slice(&reply[from..][..size]),
+            }
         }
     }
 }

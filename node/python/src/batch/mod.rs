@@ -19,9 +19,9 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 use ringhold_actor::id::{ActorId, Form, FullKey, Key, KeyType, Recipient, TypeId, UntypedKey};
-use ringhold_actor::message::PLAIN_BYTES_MAX;
+use ringhold_actor::message::VALUE_BYTES_MAX;
 use ringhold_actor::schema::packed::payload::Codec;
-use ringhold_actor::schema::{Field, Schema, Shape, Type, Variant};
+use ringhold_actor::schema::{Field, Out, Schema, Shape, Type, Variant};
 use ringhold_client::client::{AskError, BatchError, Error, Messages};
 use tokio::task::yield_now;
 
@@ -55,9 +55,12 @@ struct Rows {
     keys: Keys,
     /// The message with the fields that are the same in all rows, and zeros for the others.
     template: Vec<u8>,
-    codec: Option<Codec>,
-    /// The others, by their offsets.
+    /// Its size without a tail.
+    plain_bytes: usize,
+    codec: Codec,
+    /// The others, by their offsets. Those that grow come with their types.
     columns: Vec<(usize, Source)>,
+    growing: Vec<(usize, Source, Type)>,
     /// A value that was valid when it was checked was not when it was sent.
     has_changed: AtomicBool,
     /// The rows that the client has taken so far.
@@ -122,15 +125,32 @@ impl Batch {
             }
             KeysInput::Each(keys) => Keys::of_column(&schema, &keys)?,
         };
-        let columns = inputs.into_iter().map(|(Field { name, offset, ty, .. }, input)| {
+        let (mut columns, mut growing) = (Vec::new(), Vec::new());
+        for (Field { name, offset, ty, .. }, input) in inputs {
             let path = format!("{message}.{name}");
-            let convert = |value: &Bound<'_, PyAny>, out: &mut [u8]| values::write(ty, value, names, &path, out);
-            Ok((*offset as usize, Source::new(input, (path.clone(), ty.name()), (Target::of(ty), ty.size()), convert)?))
-        });
-        let (columns, type_id) = (columns.collect::<PyResult<_>>()?, schema.type_id());
+            let convert = |value: &Bound<'_, PyAny>, out: &mut Out<'_>| values::write(ty, value, names, &path, out);
+            let source = Source::new(input, (path.clone(), ty.name()), (Target::of(ty), ty.size()), convert)?;
+            if ty.grows() {
+                growing.push((*offset as usize, source, ty.clone()))
+            } else {
+                columns.push((*offset as usize, source))
+            }
+        }
         let (has_changed, sent) = Default::default();
-        let codec = (template.len() > PLAIN_BYTES_MAX).then(|| Codec::of(&schema.message));
-        let mut rows = Rows { codec, schema, type_id, count: 1, keys, template, columns, has_changed, sent };
+        let (codec, type_id) = (Codec::of(&schema.message), schema.type_id());
+        let mut rows = Rows {
+            plain_bytes: schema.message.size(),
+            codec,
+            schema,
+            type_id,
+            count: 1,
+            keys,
+            template,
+            columns,
+            growing,
+            has_changed,
+            sent,
+        };
         rows.count = rows.common_length(py)?;
         Ok(Batch { actors: actors.unbind(), rows: Arc::new(rows) })
     }
@@ -200,8 +220,9 @@ impl Keys {
         let read = |value: &Bound<'_, PyAny>| values::keys::of_schema(schema, value);
         if of.is_stored() {
             let (names, target) = (("keys".into(), format!("a key of the type `{of}`")), Some(Target::Typed(of)));
-            let texts =
-                Source::new(input, names, (target, of.bytes()), |value, out| read(value).map(|key| key.fill(out)))?;
+            let texts = Source::new(input, names, (target, of.bytes()), |value, out| {
+                read(value).map(|key| key.fill(&mut out[..of.bytes()]))
+            })?;
             return Ok(Keys::Texts(texts.copied(py)?, of));
         }
         if of == KeyType::U64 {
@@ -209,7 +230,7 @@ impl Keys {
                 .map(Keys::Each);
         }
         let convert =
-            |value: &Bound<'_, PyAny>, out: &mut [u8]| read(value).map(|key| write_untyped(key.untyped(), out));
+            |value: &Bound<'_, PyAny>, out: &mut Out<'_>| read(value).map(|key| write_untyped(key.untyped(), out));
         let keys = Source::new(input, ("keys".into(), "a key".into()), (Some(Target::Key), UNTYPED_BYTES), convert)?;
         if let Some(name) = py.detach(|| keys.ambiguous_name()) {
             values::keys::warn(py, schema, name)?;
@@ -224,7 +245,8 @@ impl Rows {
             Keys::One(_) => None,
             Keys::Each(keys) | Keys::Untyped(keys) | Keys::Texts(keys, _) => Some(keys),
         };
-        keys.into_iter().chain(self.columns.iter().map(|(_, source)| source))
+        let growing = self.growing.iter().map(|(_, source, _)| source);
+        keys.into_iter().chain(self.columns.iter().map(|(_, source)| source)).chain(growing)
     }
 
     fn common_length(&self, py: Python<'_>) -> PyResult<usize> {
@@ -263,7 +285,44 @@ impl Rows {
                 yield_now().await;
             }
         }
+        for row in (0..self.count).take_while(|_| !self.growing.is_empty()) {
+            let plain = self.plain(row);
+            if plain.len() > VALUE_BYTES_MAX / 2
+                && let bytes = self.codec.pack(&plain).len()
+                && bytes > VALUE_BYTES_MAX
+            {
+                let hint = Some(format!("the limit is {VALUE_BYTES_MAX}: send less"));
+                let flaw = Flaw { within: Vec::new(), found: format!("a message of {bytes} bytes"), hint };
+                return Err(Invalid(self.sources().count() - 1, row, Box::new(flaw)));
+            }
+            if row % ROWS_AT_ONCE == 0 {
+                yield_now().await;
+            }
+        }
         Ok(())
+    }
+
+    /// Returns a row's message with its tail.
+    fn plain(&self, row: usize) -> Vec<u8> {
+        let mut plain = self.template.clone();
+        self.write_columns(row, &mut plain);
+        for (offset, source, ty) in &self.growing {
+            Out::unlimited(&mut plain, *offset).put_copy(ty, source.with_tail(row));
+        }
+        plain
+    }
+
+    /// Writes the key and the columns of a fixed size into a copy of the template.
+    #[inline(always)]
+    fn write_columns(&self, row: usize, payload: &mut [u8]) {
+        if let Keys::Texts(texts, of) = &self.keys
+            && let Some(at) = self.schema.message.key_at(*of)
+        {
+            payload[at..][..texts.size].copy_from_slice(texts.copy_of(row));
+        }
+        for (offset, source) in &self.columns {
+            self.write_checked(source, row, &mut payload[*offset..][..source.size]);
+        }
     }
 
     /// Returns the result of sending, unless a value was invalid.
@@ -311,29 +370,26 @@ impl Messages for Rows {
                 read_untyped(key)
             }
         };
-        (Recipient { id: ActorId::new(self.type_id, key), form }, self.template.len())
+        (Recipient { id: ActorId::new(self.type_id, key), form }, self.plain_bytes)
     }
 
     #[inline(always)]
     fn write(&self, row: usize, payload: &mut [u8]) {
         self.sent.store(row + 1, Relaxed);
         payload.copy_from_slice(&self.template);
-        if let Keys::Texts(texts, of) = &self.keys
-            && let Some(at) = self.schema.message.key_at(*of)
-        {
-            payload[at..][..texts.size].copy_from_slice(texts.copy_of(row));
-        }
-        for (offset, source) in &self.columns {
-            self.write_checked(source, row, &mut payload[*offset..][..source.size]);
-        }
+        self.write_columns(row, payload);
     }
 
-    fn codec(&self) -> Option<&Codec> {
-        self.codec.as_ref()
+    #[inline(always)]
+    fn packed(&self, row: usize) -> Option<Vec<u8>> {
+        self.codec.is_used().then(|| {
+            self.sent.store(row + 1, Relaxed);
+            self.codec.pack(&self.plain(row)).into_owned()
+        })
     }
 
-    fn reply_bytes(&self) -> usize {
-        self.schema.reply.size()
+    fn reply_type(&self) -> Option<&Type> {
+        Some(&self.schema.reply)
     }
 
     fn name(&self, row: usize) -> String {
@@ -384,7 +440,7 @@ fn hash_column(py: Python<'_>, texts: Input<'_>) -> PyResult<Memory> {
 
 fn read_offsets(py: Python<'_>, input: &Input<'_>, actors: &ActorType) -> PyResult<Vec<u64>> {
     let (ty, path) = (Type::U64, "offsets");
-    let convert = |value: &Bound<'_, PyAny>, out: &mut [u8]| values::write(&ty, value, actors.names(), path, out);
+    let convert = |value: &Bound<'_, PyAny>, out: &mut Out<'_>| values::write(&ty, value, actors.names(), path, out);
     let source = Source::new(input, (path.into(), ty.name()), (Target::of(&ty), ty.size()), convert)?;
     let read = |row| {
         let mut offset = [0; 8];
@@ -401,14 +457,15 @@ fn key_source(
     key: impl Fn(&Bound<'_, PyAny>) -> PyResult<Key>,
 ) -> PyResult<Source> {
     Source::new(input, ("keys".into(), expected.into()), (Some(target), 8), |value, out| {
-        key(value).map(|key| out.copy_from_slice(&key.0.to_le_bytes()))
+        key(value).map(|key| out[..8].copy_from_slice(&key.0.to_le_bytes()))
     })
 }
 
 /// Returns whether a list or an array is one value of this type, and so not a column of them.
 fn is_value(input: &Input<'_>, ty: &Type, actors: &ActorType) -> PyResult<bool> {
     // No value has more items than bytes. This also keeps a long list from being printed for an error.
-    let is_short = input.may_be_value && input.array.len().is_ok_and(|len| len <= ty.size());
+    let may_be_long = ty.grows() && !matches!(ty.without_option().shape(), Shape::String);
+    let is_short = input.may_be_value && input.array.len().is_ok_and(|len| may_be_long || len <= ty.size());
     // NumPy converts some arrays of one item to a number.
     let is_sequence = |ty: &Type| matches!(ty, Type::Array(..) | Type::Struct(_));
     let has_items = match ty.shape() {

@@ -9,7 +9,7 @@ use pyo3::types::{PyBytes, PyDict};
 use pyo3::{IntoPyObjectExt, ffi};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::schema::packed::payload::Codec;
-use ringhold_actor::schema::{Field, Scalar, Schema, Shape, Type};
+use ringhold_actor::schema::{Field, Out, Scalar, Schema, Shape, Type};
 use ringhold_actor::{suggest, time};
 use ringhold_client::client::{AskError, BatchError};
 
@@ -27,7 +27,8 @@ pub struct Collector {
     rows: usize,
     /// An `i32` for each row so far.
     tags: Vec<u8>,
-    /// For each variant a reply in every row, which is zeros in rows of other variants. It is empty until one has come.
+    /// For each variant a reply in every row, which is zeros in rows of other variants, and then their tails. It is empty until one
+    /// has come.
     variants: Vec<Vec<u8>>,
     errors: Vec<(usize, AskError)>,
 }
@@ -84,13 +85,10 @@ impl Collector {
                 if replies.is_empty() {
                     *replies = vec![0; self.rows * size];
                 }
-                // Pages that are not written take no memory.
-                for (to, from) in
-                    replies[row * size..][..size].chunks_mut(PIECE_BYTES).zip(reply[..size].chunks(PIECE_BYTES))
-                {
-                    if size <= PIECE_BYTES || *from != [0; PIECE_BYTES][..from.len()] {
-                        to.copy_from_slice(from);
-                    }
+                if self.codec.grows() {
+                    Out::unlimited(replies, row * size).put_copy(ty, &reply);
+                } else {
+                    copy_sparsely(&reply[..size], &mut replies[row * size..]);
                 }
                 tag
             }
@@ -111,12 +109,21 @@ impl Collector {
     }
 }
 
+/// Copies over zeros. Pages that are not written take no memory.
+fn copy_sparsely(reply: &[u8], zeros: &mut [u8]) {
+    for (to, from) in zeros[..reply.len()].chunks_mut(PIECE_BYTES).zip(reply.chunks(PIECE_BYTES)) {
+        if reply.len() <= PIECE_BYTES || *from != [0; PIECE_BYTES][..from.len()] {
+            to.copy_from_slice(from);
+        }
+    }
+}
+
 impl Answers {
-    /// Returns the tag and the bytes of a row's reply, or `None` if the row has none or does not exist.
+    /// Returns the tag of a row's reply and the bytes from its start on, or `None` if the row has none or does not exist.
     fn get(&self, row: usize) -> Option<(usize, &[u8])> {
         let tag = usize::try_from((row < self.__len__()).then(|| tag_at(&self.tags.get().0, row))?).ok()?;
         let size = self.schema.reply.size();
-        Some((tag, &self.variants[tag].get().0[row * size..][..size]))
+        Some((tag, &self.variants[tag].get().0[row * size..]))
     }
 }
 
@@ -137,7 +144,9 @@ impl Answers {
         let variants: Vec<Vec<u8>> = variants.iter().map(|bytes| bytes.as_bytes().to_vec()).collect();
         let is_valid = |row| match tag_at(tags, row) {
             FAILED => true,
-            tag => variants.get(tag as usize).is_some_and(|replies| replies.len() == rows * size),
+            tag => variants
+                .get(tag as usize)
+                .is_some_and(|replies| replies.len() >= rows * size && schema.reply.accepts(&replies[row * size..])),
         };
         if variants.len() != super::variants(&schema.reply).len() || !(0..rows).all(is_valid) {
             return Err(invalid());
@@ -209,13 +218,26 @@ impl Answers {
         Ok(errors)
     }
 
-    /// Returns the memory of a variant, which is empty if no row has it, and its NumPy dtype.
-    fn variant<'py>(&self, py: Python<'py>, kind: &str) -> PyResult<(Py<Memory>, Bound<'py, PyAny>)> {
+    /// Returns the memory of a variant, which is empty if no row has it, and its NumPy dtype. The fields that grow come as
+    /// lists of their values.
+    fn variant<'py>(
+        &self,
+        py: Python<'py>,
+        kind: &str,
+    ) -> PyResult<(Py<Memory>, Bound<'py, PyAny>, Bound<'py, PyDict>)> {
         let (tag, variant) = super::variant(&self.schema.reply, kind).ok_or_else(|| {
             let text = format!("`{}` has no reply `{kind}`; {}", self.schema.name, suggest::hint(kind, self.kinds()));
             errors::message_error(py, text, "", None, &self.schema.reply.name())
         })?;
-        Ok((self.variants[tag].clone_ref(py), fields_dtype(py, &variant.fields, self.schema.reply.size())?))
+        let (size, growing) = (self.schema.reply.size(), PyDict::new(py));
+        let zeros = vec![0; size];
+        for Field { name, offset, ty, .. } in variant.fields.iter().filter(|field| field.ty.grows()) {
+            let reply = |row| self.get(row).filter(|(of, _)| *of == tag).map_or(&zeros[..], |(_, reply)| reply);
+            let each =
+                (0..self.__len__()).map(|row| values::read(py, ty, &reply(row)[*offset as usize..], &self.names));
+            growing.set_item(name, each.collect::<PyResult<Vec<_>>>()?)?;
+        }
+        Ok((self.variants[tag].clone_ref(py), fields_dtype(py, &variant.fields, size)?, growing))
     }
 }
 
@@ -245,6 +267,7 @@ fn dtype<'py>(py: Python<'py>, ty: &Type) -> PyResult<Bound<'py, PyAny>> {
     let code = |letter| format!("{letter}{}", ty.size()).into_bound_py_any(py);
     let part = |name, offset, ty| Ok((name, offset, dtype(py, ty)?));
     match ty.shape() {
+        _ if ty.grows() => code("V"),
         Shape::Scalar(Scalar::Bool) => code("b"),
         Shape::Scalar(number) if number.is_float() => code("<f"),
         Shape::Scalar(number) => code(if number.is_signed() { "<i" } else { "<u" }),
@@ -254,8 +277,8 @@ fn dtype<'py>(py: Python<'py>, ty: &Type) -> PyResult<Bound<'py, PyAny>> {
         Shape::Time(time::Kind::Timestamp) => "<M8[us]".into_bound_py_any(py),
         Shape::Time(time::Kind::Duration) => "<m8[us]".into_bound_py_any(py),
         Shape::Time(time::Kind::Date) => "<M8[D]".into_bound_py_any(py),
-        // `ringhold/_replies.py` converts these bytes.
-        Shape::Decimal => code("V"),
+        // `ringhold/_replies.py` replaces such raw bytes by objects.
+        Shape::Decimal | Shape::String => code("V"),
         // NumPy gets a collection's raw counts and arrays.
         Shape::Ring(_) | Shape::Map(_) | Shape::Set(_) | Shape::Tuple(_) | Shape::Struct(_) => {
             fields_dtype(py, ty.fields(), ty.size())

@@ -4,6 +4,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyList;
 use ringhold_actor::id::Key;
 use ringhold_actor::json;
+use ringhold_actor::schema::Out;
 
 use super::array::{Cell, Column};
 use super::target::{Flaw, Target, UNTYPED_BYTES, read_untyped};
@@ -36,6 +37,7 @@ pub struct Source {
 
 enum Values {
     InPlace(Column, Target),
+    /// The values, and then their tails.
     Converted(Vec<u8>),
 }
 
@@ -45,7 +47,7 @@ impl Source {
         input: &Input<'_>,
         (path, expected): (String, String),
         (target, size): (Option<Target>, usize),
-        convert: impl Fn(&Bound<'_, PyAny>, &mut [u8]) -> PyResult<()>,
+        convert: impl Fn(&Bound<'_, PyAny>, &mut Out<'_>) -> PyResult<()>,
     ) -> PyResult<Source> {
         if let Some(target) = target
             && let Some(column) = input.column()?
@@ -56,7 +58,8 @@ impl Source {
         let rows = list.len();
         let mut bytes = vec![0; rows * size];
         for (row, value) in list.iter().take(rows).enumerate() {
-            convert(&value, &mut bytes[row * size..][..size]).map_err(|error| in_row(py, error, &path, row))?;
+            convert(&value, &mut Out::unlimited(&mut bytes, row * size))
+                .map_err(|error| in_row(py, error, &path, row))?;
             if row % ROWS_AT_ONCE == 0 {
                 py.check_signals()?;
             }
@@ -84,6 +87,12 @@ impl Source {
     pub fn copy_of(&self, row: usize) -> &[u8] {
         let Values::Converted(bytes) = &self.values else { unreachable!("the source was copied") };
         &bytes[row * self.size..][..self.size]
+    }
+
+    /// Returns a value that grows, and all that follows it. Such values are always converted.
+    pub fn with_tail(&self, row: usize) -> &[u8] {
+        let Values::Converted(bytes) = &self.values else { unreachable!("no array has such values") };
+        &bytes[row * self.size..]
     }
 
     /// Returns the first ambiguous name in an array of untyped keys that is read in place.

@@ -73,6 +73,7 @@ impl Target {
                 Target::Option { offset, size, some: Box::new(Target::of(&some.ty)?) }
             }
             Shape::ActorId
+            | Shape::String
             | Shape::Ring(_)
             | Shape::Map(_)
             | Shape::Set(_)

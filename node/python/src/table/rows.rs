@@ -20,7 +20,7 @@ pub struct Rows(pub client::Rows);
 
 impl Rows {
     pub fn none(selection: &Arc<Selection>) -> Rows {
-        Rows(client::Rows::new(selection.clone(), Vec::new()).expect("no bytes are no rows"))
+        Rows(client::Rows::empty(selection.clone()))
     }
 
     /// Exports the rows. Their decimals get the places of `scales`, or more if they need them.

@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyString};
 use ringhold_actor::id::{Form, Key, NAME_RULE, NameBuffer, UntypedKey};
 use ringhold_actor::json::TypeNames;
-use ringhold_actor::schema::{Type, Variant};
+use ringhold_actor::schema::{Out, Type, Variant};
 
 use crate::errors;
 use write::{Mismatch, Writer};
@@ -43,15 +43,14 @@ fn checked_key(value: &Bound<'_, PyAny>) -> Result<UntypedKey, Mismatch> {
     })
 }
 
-/// Checks a value and writes it to the start of `out`, with zeros as padding. Errors call it `path`.
-pub fn write(ty: &Type, value: &Bound<'_, PyAny>, names: &TypeNames, path: &str, out: &mut [u8]) -> PyResult<()> {
-    out[..ty.size()].fill(0);
+/// Checks a value and writes it over zeros. Errors call it `path`.
+pub fn write(ty: &Type, value: &Bound<'_, PyAny>, names: &TypeNames, path: &str, out: &mut Out<'_>) -> PyResult<()> {
     Writer { names }.value(ty, value, out).map_err(|mismatch| mismatch.raise(value.py(), path))
 }
 
 /// Returns whether a value is of this type.
 pub fn fits(ty: &Type, value: &Bound<'_, PyAny>, names: &TypeNames) -> PyResult<bool> {
-    match (Writer { names }).value(ty, value, &mut vec![0; ty.size()]) {
+    match (Writer { names }).value(ty, value, &mut Out::new(&mut vec![0; ty.size()])) {
         Err(Mismatch::Raised(error)) => Err(error),
         written => Ok(written.is_ok()),
     }
@@ -64,13 +63,14 @@ pub fn message(
     fields: &Bound<'_, PyDict>,
     names: &TypeNames,
 ) -> PyResult<Vec<u8>> {
-    let (writer, mut out) = (Writer { names }, vec![0; ty.size()]);
+    let (writer, mut bytes) = (Writer { names }, vec![0; ty.size()]);
+    let mut out = Out::new(&mut bytes);
     let written = match (ty, message.cast::<PyString>()) {
         (Type::Enum(messages), Ok(name)) => writer.variant(messages, &name.to_string_lossy(), fields, &mut out),
         _ if fields.is_empty() => writer.value(ty, message, &mut out),
         _ => Err(Mismatch::of("the name of a message before its fields", message)),
     };
-    written.map(|()| out).map_err(|mismatch| mismatch.raise(message.py(), ""))
+    written.and_then(|()| Ok(out.check()?)).map(|()| bytes).map_err(|mismatch| mismatch.raise(message.py(), ""))
 }
 
 /// Decodes the value at the start of `bytes`.

@@ -7,6 +7,7 @@ use ringhold_actor::id::ActorId;
 use ringhold_actor::id::reserved::FAILED_TIMERS;
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::plain::Plain;
+use ringhold_actor::schema::growing::string_at;
 use ringhold_actor::schema::{Field, ScalarValue, Shape, Type};
 
 use super::{classes, scalars};
@@ -36,18 +37,21 @@ pub fn value<'py>(py: Python<'py>, ty: &Type, bytes: &[u8], names: &TypeNames) -
             let text = bytes[..capacity].split(|byte| *byte == 0).next().unwrap_or_default();
             String::from_utf8_lossy(text).into_bound_py_any(py)
         }
+        Shape::String => String::from_utf8_lossy(string_at(bytes)).into_bound_py_any(py),
         Shape::Time(kind) => scalars::time(py, kind, get(bytes)),
         Shape::Decimal => scalars::decimal(py, get(bytes)),
         Shape::Set(layout) => {
             let set = PySet::empty(py)?;
-            layout.slots(bytes).try_for_each(|slot| set.add(at(layout.columns[0].1, layout.offset(0, slot))?))?;
+            layout
+                .slots(bytes)
+                .try_for_each(|slot| set.add(at(layout.columns[0].1, layout.offset(bytes, 0, slot))?))?;
             Ok(set.into_any())
         }
         Shape::Ring(layout) => {
-            list(py, layout.slots(bytes).map(|slot| at(layout.columns[0].1, layout.offset(0, slot))))
+            list(py, layout.slots(bytes).map(|slot| at(layout.columns[0].1, layout.offset(bytes, 0, slot))))
         }
         Shape::Map(layout) => {
-            let cell = |column: usize, slot: usize| at(layout.columns[column].1, layout.offset(column, slot));
+            let cell = |column: usize, slot: usize| at(layout.columns[column].1, layout.offset(bytes, column, slot));
             let map = PyDict::new(py);
             layout.slots(bytes).try_for_each(|slot| map.set_item(cell(0, slot)?, cell(1, slot)?))?;
             Ok(map.into_any())

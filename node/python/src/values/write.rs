@@ -8,8 +8,10 @@ use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyFrozenSet, PyInt, PyList, 
 use ringhold_actor::id::{ActorId, KeyType};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::plain::Plain;
+use ringhold_actor::registry::STATE_BYTES_MAX;
+use ringhold_actor::schema::growing::TooLarge;
 use ringhold_actor::schema::translated::may_succeed;
-use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type, Variant};
+use ringhold_actor::schema::{Collection, Enum, Field, Out, Scalar, Shape, Type, Variant};
 use ringhold_actor::suggest;
 use ringhold_actor::uuid::Uuid;
 
@@ -32,6 +34,12 @@ type Written = Result<(), Mismatch>;
 impl From<PyErr> for Mismatch {
     fn from(error: PyErr) -> Mismatch {
         Mismatch::Raised(error)
+    }
+}
+
+impl From<TooLarge> for Mismatch {
+    fn from(why: TooLarge) -> Mismatch {
+        Mismatch::new("a smaller value", format!("that {why}"))
     }
 }
 
@@ -93,7 +101,7 @@ pub struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub fn value(&self, ty: &Type, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+    pub fn value(&self, ty: &Type, value: &Bound<'_, PyAny>, out: &mut Out<'_>) -> Written {
         match ty.shape() {
             Shape::Scalar(Scalar::Bool) => {
                 let flag = converted(value.py(), value.extract::<bool>())?;
@@ -117,7 +125,7 @@ impl Writer<'_> {
             Shape::ActorId => put(self.actor_id(value)?, out),
             Shape::Array(item, length) => {
                 let items = items(value, length, length)?;
-                (0..length).try_for_each(|index| self.item(item, index, &items, &mut out[index * item.size()..]))
+                (0..length).try_for_each(|index| self.item(item, index, &items, &mut out.at(index * item.size())))
             }
             Shape::Text(_) if ty.is_uuid() => {
                 let parse =
@@ -125,13 +133,14 @@ impl Writer<'_> {
                 put(keys::text(value)?.and_then(parse).ok_or_else(|| Mismatch::of("a UUID", value))?, out)
             }
             Shape::Text(capacity) => text(capacity, value, out),
+            Shape::String => Ok(out.put_string(as_str(value).ok_or_else(|| Mismatch::of("a str", value))?.as_bytes())?),
             Shape::Ring(layout) => self.ring(&layout, value, out),
             Shape::Map(layout) => self.map(&layout, value, out),
             Shape::Set(layout) => self.set(&layout, value, out),
             Shape::Tuple(fields) => {
                 let items = items(value, fields.len(), fields.len())?;
                 fields.iter().enumerate().try_for_each(|(index, field)| {
-                    self.item(&field.ty, index, &items, &mut out[field.offset as usize..])
+                    self.item(&field.ty, index, &items, &mut out.at(field.offset as usize))
                 })
             }
             Shape::Struct(s) => match (value.cast::<PyDict>(), &s.name) {
@@ -144,7 +153,7 @@ impl Writer<'_> {
         }
     }
 
-    fn item(&self, ty: &Type, index: usize, items: &[Bound<'_, PyAny>], out: &mut [u8]) -> Written {
+    fn item(&self, ty: &Type, index: usize, items: &[Bound<'_, PyAny>], out: &mut Out<'_>) -> Written {
         self.value(ty, &items[index], out).map_err(|mismatch| mismatch.within(&format!("[{index}]")))
     }
 
@@ -171,62 +180,67 @@ impl Writer<'_> {
         Ok(ActorId::new(type_id, keys::typed(of, &key)?.key))
     }
 
-    fn ring(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+    fn ring(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut Out<'_>) -> Written {
         let items = items(value, 0, layout.capacity)?;
-        layout.set_len(out, items.len());
+        layout.begin(out, items.len())?;
         (0..items.len())
-            .try_for_each(|slot| self.item(layout.columns[0].1, slot, &items, &mut out[layout.offset(0, slot)..]))
+            .try_for_each(|slot| self.item(layout.columns[0].1, slot, &items, &mut out.slot(layout, 0, slot)))
     }
 
-    fn set(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+    fn set(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut Out<'_>) -> Written {
         let is_unordered = value.is_instance_of::<PySet>() || value.is_instance_of::<PyFrozenSet>();
         let listed = if is_unordered { &value.py().get_type::<PyList>().call1((value,))? } else { value };
-        self.ring(layout, listed, out)?;
-        let (size, len) = (layout.columns[0].1.size(), layout.slots(out).len());
-        let items = &mut out[layout.offset(0, 0)..][..len * size];
-        let mut sorted: Vec<&[u8]> = items.chunks_exact(size).collect();
-        sorted.sort_unstable();
-        if sorted.windows(2).any(|pair| pair[0] == pair[1]) {
+        let (ty, items) = (layout.columns[0].1, items(listed, 0, layout.capacity)?);
+        let encode = |index| {
+            let mut bytes = vec![0; ty.size()];
+            self.item(ty, index, &items, &mut Out::new(&mut bytes)).map(|()| bytes)
+        };
+        let mut encoded = (0..items.len()).map(encode).collect::<Result<Vec<_>, _>>()?;
+        if encoded.iter().collect::<HashSet<_>>().len() < encoded.len() {
             return Err(Mismatch::of("each item of a set once", value));
         }
         if is_unordered {
             // The order of Python's sets differs between processes.
-            let sorted = sorted.concat();
-            items.copy_from_slice(&sorted);
+            encoded.sort_unstable();
         }
-        Ok(())
+        layout.begin(out, encoded.len())?;
+        encoded.iter().enumerate().for_each(|(slot, item)| out.slot(layout, 0, slot).put_copy(ty, item));
+        Ok(out.check()?)
     }
 
-    fn map(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
-        let expected = || format!("a dict of up to {} entries", layout.capacity);
+    fn map(&self, layout: &Collection<'_>, value: &Bound<'_, PyAny>, out: &mut Out<'_>) -> Written {
+        let expected =
+            || if layout.grows() { "a dict".into() } else { format!("a dict of up to {} entries", layout.capacity) };
         let has_flags = *layout.columns[1].1 == Type::Bool;
         let entries = entries(value, has_flags).ok_or_else(|| Mismatch::of(expected(), value))?;
         if entries.len() > layout.capacity {
             return Err(Mismatch::new(expected(), format!("one of {}", entries.len())));
         }
-        layout.set_len(out, entries.len());
+        layout.begin(out, entries.len())?;
         let (key_type, mut seen) = (layout.columns[0].1, HashSet::new());
         for (slot, (key, value)) in entries.iter().enumerate() {
             let here = |mismatch: Mismatch| {
                 shown(key).map_or_else(Mismatch::Raised, |key| mismatch.within(&format!("[{key}]")))
             };
-            let key_bytes = &mut out[layout.offset(0, slot)..][..key_type.size()];
-            self.value(key_type, key, key_bytes).map_err(here)?;
-            if !seen.insert(key_bytes.to_vec()) {
+            let mut key_bytes = vec![0; key_type.size()];
+            self.value(key_type, key, &mut Out::new(&mut key_bytes)).map_err(here)?;
+            out.slot(layout, 0, slot).put_copy(key_type, &key_bytes);
+            out.check()?;
+            if !seen.insert(key_bytes) {
                 return Err(here(Mismatch::new("each key once", "this one again".into())));
             }
-            self.value(layout.columns[1].1, value, &mut out[layout.offset(1, slot)..]).map_err(here)?;
+            self.value(layout.columns[1].1, value, &mut out.slot(layout, 1, slot)).map_err(here)?;
         }
         Ok(())
     }
 
-    fn fields(&self, fields: &[Field], given: &Bound<'_, PyDict>, out: &mut [u8]) -> Written {
+    fn fields(&self, fields: &[Field], given: &Bound<'_, PyDict>, out: &mut Out<'_>) -> Written {
         let is_given = |field: &&Field| find(fields, field, given).is_some();
         if given.len() != fields.len() && given.len() != fields.iter().filter(is_given).count() {
             return Err(wrong_fields(fields, given));
         }
         for field in fields {
-            let out = &mut out[field.offset as usize..];
+            let out = &mut out.at(field.offset as usize);
             match find(fields, field, given) {
                 Some(value) => self.value(&field.ty, &value, out).map_err(|wrong| wrong.within(&field.name))?,
                 None if field.may_be_omitted() && given.len() < fields.len() => field.write_initial(out),
@@ -236,7 +250,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn option(&self, some: &Field, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+    fn option(&self, some: &Field, value: &Bound<'_, PyAny>, out: &mut Out<'_>) -> Written {
         if value.is_none() {
             return Ok(());
         }
@@ -245,7 +259,7 @@ impl Writer<'_> {
             Some((name, given)) if name == "Some" && given.contains(&some.name).unwrap_or(false) => {
                 self.fields(std::slice::from_ref(some), &given, out).map_err(|wrong| wrong.within(&name))
             }
-            _ => match self.value(&some.ty, value, &mut out[some.offset as usize..]) {
+            _ => match self.value(&some.ty, value, &mut out.at(some.offset as usize)) {
                 // Rows of a data frame mark missing values with `pandas.NA`, `NaT` or NaN.
                 Err(Mismatch::Wrong(_)) if scalars::is_missing(value)? => put(0u32, out),
                 written => written,
@@ -253,7 +267,7 @@ impl Writer<'_> {
         }
     }
 
-    fn enumeration(&self, e: &Enum, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+    fn enumeration(&self, e: &Enum, value: &Bound<'_, PyAny>, out: &mut Out<'_>) -> Written {
         let none = || PyDict::new(value.py());
         if let Ok(name) = value.cast::<PyString>() {
             return self.variant(e, &name.to_string_lossy(), &none(), out);
@@ -268,7 +282,7 @@ impl Writer<'_> {
         match e.variants.iter().enumerate().find_map(|(tag, v)| Some((tag, v.held().filter(|_| v.name == name)?))) {
             Some((tag, held)) => {
                 put(tag as u32, out)?;
-                self.value(&held.ty, &inner, &mut out[held.offset as usize..]).map_err(|wrong| wrong.within(&name))
+                self.value(&held.ty, &inner, &mut out.at(held.offset as usize)).map_err(|wrong| wrong.within(&name))
             }
             None => {
                 let given = inner.cast().map_err(|_| Mismatch::of("a dict of its fields", &inner).within(&name))?;
@@ -277,7 +291,7 @@ impl Writer<'_> {
         }
     }
 
-    pub fn variant(&self, e: &Enum, name: &str, given: &Bound<'_, PyDict>, out: &mut [u8]) -> Written {
+    pub fn variant(&self, e: &Enum, name: &str, given: &Bound<'_, PyDict>, out: &mut Out<'_>) -> Written {
         let is_early_member =
             |variant: &Variant| given.contains("value").unwrap_or(false) && may_succeed(&variant.name, name);
         let named = e.variants.iter().position(|variant| variant.name == name);
@@ -332,7 +346,10 @@ fn one_of(e: &Enum) -> String {
 }
 
 fn items<'py>(value: &Bound<'py, PyAny>, min: usize, max: usize) -> Result<Vec<Bound<'py, PyAny>>, Mismatch> {
-    let expected = || format!("a sequence of {}{max} items", if min < max { "up to " } else { "" });
+    let expected = || match max {
+        STATE_BYTES_MAX if min < max => "a sequence".into(),
+        _ => format!("a sequence of {}{max} items", if min < max { "up to " } else { "" }),
+    };
     let len = if is_sequence(value)? { converted(value.py(), value.len())? } else { None };
     let len = len.ok_or_else(|| Mismatch::of(expected(), value))?;
     if !(min..=max).contains(&len) {
@@ -365,14 +382,17 @@ fn is_sequence(value: &Bound<'_, PyAny>) -> PyResult<bool> {
         || value.get_type().hasattr(pyo3::intern!(value.py(), "columns"))?))
 }
 
-fn text(capacity: usize, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
-    let expected = || format!("a str of up to {capacity} bytes in UTF-8");
-    let text = match (value.cast::<PyString>(), value.cast::<PyBytes>()) {
+fn as_str<'a>(value: &'a Bound<'_, PyAny>) -> Option<&'a str> {
+    match (value.cast::<PyString>(), value.cast::<PyBytes>()) {
         (Ok(text), _) => text.to_str().ok(),
         (_, Ok(bytes)) => str::from_utf8(bytes.as_bytes()).ok(),
         _ => None,
-    };
-    match text.ok_or_else(|| Mismatch::of(expected(), value))? {
+    }
+}
+
+fn text(capacity: usize, value: &Bound<'_, PyAny>, out: &mut [u8]) -> Written {
+    let expected = || format!("a str of up to {capacity} bytes in UTF-8");
+    match as_str(value).ok_or_else(|| Mismatch::of(expected(), value))? {
         text if text.len() > capacity => Err(Mismatch::new(expected(), format!("{} bytes", text.len()))),
         text if text.contains('\0') => Err(Mismatch::new(expected(), "a zero byte in it".into())),
         text => {

@@ -1,6 +1,6 @@
 //! Encodes the rows of a checked file on a thread, and hands them over in batches.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
@@ -16,16 +16,16 @@ const BYTES_MAX: usize = 1 << 20;
 /// Consecutive rows. They share one buffer, because it is slow to free many allocations of another thread.
 #[derive(Default)]
 pub struct Batch {
-    /// The rows without their bytes.
-    rows: Vec<Encoded<'static>>,
-    /// The bytes of all rows, each of which has the same number.
+    /// Each row without its bytes, and their place.
+    rows: Vec<(Encoded<'static>, Range<usize>)>,
     bytes: Vec<u8>,
 }
 
 impl Batch {
     fn push(&mut self, row: Encoded<'_>) {
         let Encoded { place, key, form, handled, faults, bytes } = row;
-        self.rows.push(Encoded { place, key, form, handled, faults, bytes: &[] });
+        let range = self.bytes.len()..self.bytes.len() + bytes.len();
+        self.rows.push((Encoded { place, key, form, handled, faults, bytes: &[] }, range));
         self.bytes.extend_from_slice(bytes);
     }
 
@@ -34,8 +34,7 @@ impl Batch {
     }
 
     pub fn rows(&self) -> impl ExactSizeIterator<Item = Encoded<'_>> {
-        let size = self.bytes.len() / self.rows.len().max(1);
-        self.rows.iter().enumerate().map(move |(at, row)| Encoded { bytes: &self.bytes[at * size..][..size], ..*row })
+        self.rows.iter().map(|(row, range)| Encoded { bytes: &self.bytes[range.clone()], ..*row })
     }
 }
 

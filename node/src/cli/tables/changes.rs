@@ -191,14 +191,14 @@ impl Lines {
 
     fn of(&self, change: &str, rows: &Rows) -> Vec<u8> {
         let mut out = Vec::new();
-        for packed in rows.as_bytes().chunks(rows.selection().row_bytes()) {
-            self.line(change, rows.selection(), packed.to_vec(), &mut out);
+        for i in 0..rows.len() {
+            self.line(change, &rows.only(i), &mut out);
         }
         out
     }
 
-    fn line(&self, change: &str, selection: &Arc<Selection>, packed: Vec<u8>, out: &mut Vec<u8>) {
-        let row = Rows::new(selection.clone(), packed).expect("it is one whole row");
+    fn line(&self, change: &str, row: &Rows, out: &mut Vec<u8>) {
+        let selection = row.selection();
         match self.format {
             Format::Table => {
                 let values = selection.names().into_iter().zip(row.values(0, &self.names)).skip(KEYS.len());

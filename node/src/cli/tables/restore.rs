@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use ringhold_actor::registry::Registry;
 use ringhold_actor::schema::packed::Packing;
-use ringhold_actor::schema::packed::payload::Codec;
+use ringhold_actor::schema::packed::payload;
 use ringhold_actor::schema::{Schema, Type};
 use ringhold_actor::suggest;
 use ringhold_storage::scratch::Scratch;
@@ -231,8 +231,7 @@ struct Spool {
     plain: Vec<u8>,
     filter: Option<Filter>,
     writer: RowWriter,
-    message_bytes: usize,
-    messages: Codec,
+    message: Type,
     timers: Timers,
 }
 
@@ -261,8 +260,7 @@ impl Spools {
             plain: Vec::new(),
             filter,
             writer,
-            message_bytes: schema.message.size(),
-            messages: Codec::of(&schema.message),
+            message: schema.message.clone(),
             timers: Timers::default(),
         }))
     }
@@ -281,10 +279,10 @@ impl Spools {
                     );
                     return Err(Failure::new(exit::FAILED, what));
                 }
-                let payload = spool.messages.unpack(payload).unwrap_or_default();
                 // A forwarded ask loses its asker.
-                if let Some(message) = payload.get(..spool.message_bytes) {
-                    spool.timers.push(header.to().key, due_us, header.hlc, &spool.messages.pack(message));
+                if let Some(asker) = payload::trailer(payload, spool.message.size()) {
+                    let message = payload::pack(&spool.message, &payload[..payload.len() - asker.len()]);
+                    spool.timers.push(header.to().key, due_us, header.hlc, &message);
                 }
                 return Ok(());
             }

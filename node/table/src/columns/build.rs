@@ -5,14 +5,14 @@
 //! order.
 
 use ringhold_actor::id::{ActorId, Form, NameBuffer, UntypedKey, shard_of};
+use ringhold_actor::schema::growing::string_at;
 use ringhold_actor::schema::{Collection, Enum, Field, Scalar, Shape, Type, Variant};
 use ringhold_actor::time;
 
 use super::buffer::Buffer;
 use super::{Column, Columns, DataType};
 use crate::path::Kind;
-use crate::selection::Selection;
-use crate::{bytes_at, is_no_actor, key_at, name_at, text_at, u32_at, untyped_key_at};
+use crate::{Rows, bytes_at, is_no_actor, key_at, name_at, text_at, u32_at, untyped_key_at};
 
 const BLOCK_VALUES: usize = 256;
 
@@ -22,17 +22,17 @@ const NULL: usize = usize::MAX;
 const TYPE_ID_AT: usize = std::mem::offset_of!(ActorId, type_id);
 
 impl Columns {
-    pub(crate) fn build(selection: &Selection, bytes: &[u8]) -> Columns {
-        let (row_bytes, len) = (selection.row_bytes(), bytes.len() / selection.row_bytes());
+    pub(crate) fn build(rows: &Rows) -> Columns {
+        let (selection, bytes, len) = (rows.selection(), rows.as_bytes(), rows.len());
         let columns = selection.columns.iter().map(|column| Column::of_kind(&column.name, &column.kind, len));
         let mut batch = Column { len, ..Column::nested("", DataType::Struct, columns) };
         let mut places = Vec::with_capacity(BLOCK_VALUES);
-        for block in bytes.chunks(row_bytes * BLOCK_VALUES) {
+        for first in (0..len).step_by(BLOCK_VALUES) {
             for (column, packed) in batch.children.iter_mut().zip(&selection.columns) {
-                let starts = (0..block.len() / row_bytes).map(|i| i * row_bytes);
+                let starts = (first..len.min(first + BLOCK_VALUES)).map(|i| rows.start(i));
                 places.clear();
-                places.extend(starts.map(|start| packed.locate(&block[start..]).map_or(NULL, |at| start + at)));
-                column.append(&packed.kind, block, &places);
+                places.extend(starts.map(|start| packed.locate(&bytes[start..]).map_or(NULL, |at| start + at)));
+                column.append(&packed.kind, bytes, &places);
             }
         }
         Columns { batch }
@@ -67,7 +67,7 @@ impl Column {
                 let items = Column::of_type("item", item, capacity * len);
                 Column::nested(name, DataType::FixedSizeList(len as u32), [items])
             }
-            Shape::Text(_) => Column::nested(name, DataType::Text, []),
+            Shape::Text(_) | Shape::String => Column::nested(name, DataType::Text, []),
             Shape::Time(kind) => {
                 let count = if kind == time::Kind::Date { DataType::I32 } else { DataType::I64 };
                 Column { time: Some(kind), ..Column::nested(name, count, []) }
@@ -184,13 +184,8 @@ impl Column {
                 self.children[0].append_in_blocks(item, bytes, items);
                 self.count(places);
             }
-            Shape::Text(capacity) => self.append_texts(places, |at, out| {
-                match text_at(bytes, at, capacity) {
-                    ascii if ascii.is_ascii() => out.extend_from_slice(ascii),
-                    other => out.extend_from_slice(String::from_utf8_lossy(other).as_bytes()),
-                }
-                true
-            }),
+            Shape::Text(capacity) => self.append_lossy(places, |at| text_at(bytes, at, capacity)),
+            Shape::String => self.append_lossy(places, |at| string_at(&bytes[at..])),
             Shape::Time(time::Kind::Date) => self.append_numbers::<4>(places, |at| bytes_at(bytes, at)),
             Shape::Time(_) => self.append_numbers::<8>(places, |at| bytes_at(bytes, at)),
             Shape::Decimal => self.append_numbers::<16>(places, |at| bytes_at(bytes, at)),
@@ -254,6 +249,16 @@ impl Column {
         self.count(&places);
     }
 
+    fn append_lossy<'a>(&mut self, places: &[usize], read: impl Fn(usize) -> &'a [u8]) {
+        self.append_texts(places, |at, out| {
+            match read(at) {
+                ascii if ascii.is_ascii() => out.extend_from_slice(ascii),
+                other => out.extend_from_slice(String::from_utf8_lossy(other).as_bytes()),
+            }
+            true
+        });
+    }
+
     fn append_variant_names(&mut self, of: &Enum, bytes: &[u8], places: &[usize]) {
         self.append_texts(places, |at, out| {
             out.extend_from_slice(of.variants[u32_at(bytes, at) as usize].name.as_bytes());
@@ -284,7 +289,7 @@ impl Column {
         for (i, part) in parts.iter_mut().enumerate() {
             let of_one = |at: &usize| {
                 let at = *at;
-                layout.slots(&bytes[at..]).map(move |slot| at + layout.offset(i, slot))
+                layout.slots(&bytes[at..]).map(move |slot| at + layout.offset(&bytes[at..], i, slot))
             };
             part.append_in_blocks(layout.columns[i].1, bytes, places.iter().filter(|at| **at != NULL).flat_map(of_one));
         }

@@ -4,6 +4,7 @@ mod resolve;
 mod syntax;
 
 use ringhold_actor::id::KeyType;
+use ringhold_actor::schema::growing::{Handle, Widths, string_at};
 use ringhold_actor::schema::{Shape, Type};
 
 pub(crate) use syntax::{Literal, PathSyntax};
@@ -83,10 +84,10 @@ enum Step {
     Variant(u32),
     /// An `ActorId` is set.
     Actor,
-    /// A ring has an item at this position, which counts from the newest if it is negative.
-    Item { slots: Slots, head_at: usize, position: i64 },
-    /// A map or a set has this key.
-    Entry { slots: Slots, keys_at: usize, key: Vec<u8> },
+    /// A ring or a list has an item at this position, which counts from the end if it is negative.
+    Item { slots: Slots, head_at: Option<usize>, position: i64 },
+    /// A map or a set has this key, which is the bytes of a value or the text of a `String`.
+    Entry { slots: Slots, keys_at: usize, key: Vec<u8>, is_string: bool },
 }
 
 /// The layout that all collections share.
@@ -95,6 +96,8 @@ struct Slots {
     len_at: usize,
     capacity: usize,
     value_bytes: usize,
+    /// The widths of its buffer, if it grows.
+    buffer: Option<Widths>,
 }
 
 impl Path {
@@ -123,6 +126,11 @@ impl Kind {
         if let Kind::Value(ty) = self { Some(ty.shape()) } else { None }
     }
 
+    /// Returns whether this is a value that [grows](Type::grows).
+    pub fn grows(&self) -> bool {
+        matches!(self, Kind::Value(ty) if ty.grows())
+    }
+
     pub fn size(&self) -> usize {
         match self {
             Kind::Value(ty) => ty.size(),
@@ -138,7 +146,7 @@ impl Kind {
         match self {
             Kind::Value(Type::Bool) => "a bool".into(),
             Kind::Value(Type::ActorId) => "an actor id, a timer or an asker".into(),
-            Kind::Value(ty) if matches!(ty.shape(), Shape::Text(_)) => "text".into(),
+            Kind::Value(ty) if matches!(ty.shape(), Shape::Text(_) | Shape::String) => "text".into(),
             Kind::Value(ty @ (Type::Struct(_) | Type::Enum(_) | Type::Array(..))) => format!("of type {}", ty.name()),
             Kind::Value(number) => format!("a number ({})", number.name()),
             Kind::Key | Kind::ActorKey => "a key".into(),
@@ -180,18 +188,31 @@ impl Step {
             Step::Item { slots, head_at, position } => {
                 let len = slots.len(value);
                 let position = usize::try_from(if *position < 0 { len as i64 + position } else { *position }).ok()?;
-                let slot = (u32_at(value, *head_at) as usize + position) % slots.capacity;
-                (position < len).then_some(slot * slots.value_bytes)
+                let slot = (head_at.map_or(0, |at| u32_at(value, at)) as usize + position) % slots.capacity;
+                (position < len).then(|| slots.buffers_at(value).1 + slot * slots.value_bytes)
             }
-            Step::Entry { slots, keys_at, key } => {
-                let has_key = |slot: &usize| value[keys_at + slot * key.len()..].starts_with(key);
-                (0..slots.len(value)).find(has_key).map(|slot| slot * slots.value_bytes)
+            Step::Entry { slots, keys_at, key, is_string } => {
+                let (buffer_at, values_at) = slots.buffers_at(value);
+                let keys = &value[buffer_at + keys_at..];
+                let has_key = |slot: &usize| match is_string {
+                    true => string_at(&keys[slot * Handle::BYTES..]) == key,
+                    false => keys[slot * key.len()..].starts_with(key),
+                };
+                (0..slots.len(value)).find(has_key).map(|slot| values_at + slot * slots.value_bytes)
             }
         }
     }
 }
 
 impl Slots {
+    /// Returns how far the first and the last column of a growing collection are from its handle.
+    #[inline]
+    fn buffers_at(&self, collection: &[u8]) -> (usize, usize) {
+        let Some(widths) = self.buffer else { return (0, 0) };
+        let Handle { at, room, .. } = Handle::read(collection);
+        (at as usize, at as usize + widths.column_at(usize::from(widths.1 != 0), room as usize))
+    }
+
     fn len(&self, collection: &[u8]) -> usize {
         self.capacity.min(u32_at(collection, self.len_at) as usize)
     }

@@ -2,6 +2,7 @@
 
 use ringhold_actor::id::KeyType;
 use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::schema::growing::string_at;
 use ringhold_actor::schema::{Collection, Enum, Field, Shape, Struct, Type};
 use ringhold_actor::suggest;
 use serde_json::Value;
@@ -86,7 +87,7 @@ impl Path {
                 Some(Shape::Enum(of)) => self.enter_variant(of, name)?,
                 Some(Shape::Ring(layout) | Shape::Map(layout) | Shape::Set(layout)) => {
                     if name != "len" {
-                        let example = if layout.head_at.is_none() { "an entry, `[KEY]`" } else { "an item, `[0]`" };
+                        let example = if layout.is_keyed() { "an entry, `[KEY]`" } else { "an item, `[0]`" };
                         return Err(format!("`{}` is {}: write `.len`, or {example}", self.name, kind.describe()));
                     }
                     self.place.offset += layout.len_at;
@@ -97,7 +98,7 @@ impl Path {
                 Some(Shape::Array(..)) => {
                     return Err(format!("`{0}` is an array: name an item by its position, `{0}[0]`", self.name));
                 }
-                Some(Shape::Scalar(_) | Shape::Text(_) | Shape::Time(_) | Shape::Decimal | Shape::Option(_)) | None => {
+                _ => {
                     return Err(format!("`{}` is {}, and has no fields", self.name, kind.describe()));
                 }
             }
@@ -168,14 +169,17 @@ impl Path {
     /// Extends the path to an item of a ring or a set, or a value of a map. Returns the index in its standard spelling.
     fn enter_slot(&mut self, layout: &Collection, index: &Literal) -> Result<String, String> {
         let (values_at, value) = layout.columns[layout.columns.len() - 1];
-        let slots = Slots { len_at: layout.len_at, capacity: layout.capacity, value_bytes: value.size() };
-        let (step, written) = if let Some(head_at) = layout.head_at {
+        let buffer = layout.grows().then(|| layout.widths());
+        let slots = Slots { len_at: layout.len_at, capacity: layout.capacity, value_bytes: value.size(), buffer };
+        let (step, written) = if !layout.is_keyed() {
             let position = self.position(index, -(layout.capacity as i64), layout.capacity)?;
-            (Step::Item { slots, head_at, position }, position.to_string())
+            (Step::Item { slots, head_at: layout.head_at, position }, position.to_string())
         } else {
             let (keys_at, key_type) = layout.columns[0];
             let (key, written) = self.map_key(key_type, index)?;
-            (Step::Entry { slots, keys_at, key }, written)
+            let is_string = key_type.grows();
+            let key = if is_string { string_at(&key).to_vec() } else { key };
+            (Step::Entry { slots, keys_at, key, is_string }, written)
         };
         self.place.push(step);
         self.enter(values_at, value);
@@ -192,7 +196,8 @@ impl Path {
 
     /// Returns the bytes of a map's key, and its standard spelling.
     fn map_key(&self, ty: &Type, index: &Literal) -> Result<(Vec<u8>, String), String> {
-        if matches!(ty.shape(), Shape::ActorId | Shape::Tuple(_) | Shape::Struct(_)) {
+        let has_strings = ty.grows() && !matches!(ty.shape(), Shape::String);
+        if has_strings || matches!(ty.shape(), Shape::ActorId | Shape::Tuple(_) | Shape::Struct(_)) {
             let keys = if *ty == Type::ActorId { "actor ids" } else { "compound values" };
             return Err(format!(
                 "the keys of `{0}` are {keys}, which a path cannot name: use `{0}` as a whole",

@@ -136,8 +136,9 @@ fn sort_keys_compare_as_their_values_do() {
         let text = terms.iter().map(|((field, _), way)| format!("{field} {way}")).collect::<Vec<_>>().join(",");
         let (order, mut keys) = (Order::parse(&text, &state()).unwrap(), Vec::new());
         samples.iter().for_each(|sample| order.push_key(&sample.row(), &mut keys));
-        assert_eq!(keys.len(), samples.len() * order.key_bytes());
-        let mut sorted: Vec<_> = keys.chunks(order.key_bytes()).zip(&accounts).collect();
+        let key_bytes = order.key_bytes(&keys).unwrap();
+        assert_eq!(keys.len(), samples.len() * key_bytes);
+        let mut sorted: Vec<_> = keys.chunks(key_bytes).zip(&accounts).collect();
         sorted.sort_by_key(|(key, _)| *key);
         for [(_, a), (_, b)] in sorted.array_windows() {
             let by_terms = terms.iter().map(|((_, get), way)| compare(get(a), get(b), *way == "desc"));

@@ -2,6 +2,7 @@
 
 mod check;
 mod devices;
+mod growing;
 mod load;
 mod node;
 mod outcomes;

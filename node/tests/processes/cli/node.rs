@@ -249,6 +249,7 @@ fn actor_type(schema: Schema) -> ActorType {
         layout_hash: schema.layout_hash(),
         schema,
         is_python: false,
+        memory_bytes: 0,
         actors: 1,
         handled: 2,
         faults: 0,

@@ -32,6 +32,7 @@ impl Script for Refuser {
                 layout_hash,
                 schema,
                 is_python: false,
+                memory_bytes: 0,
                 actors: 0,
                 handled: 0,
                 faults: 0,

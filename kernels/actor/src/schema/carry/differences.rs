@@ -70,5 +70,8 @@ fn differ_in(from: &[Field], to: &[Field], path: &str, all: &mut Vec<String>) {
 
 /// Returns whether this is a built-in struct whose fields must not be matched by name with those of another type.
 fn is_opaque(ty: &Type) -> bool {
-    matches!(ty.shape(), Shape::Ring(_) | Shape::Map(_) | Shape::Set(_) | Shape::Time(_) | Shape::Decimal)
+    matches!(
+        ty.shape(),
+        Shape::Ring(_) | Shape::Map(_) | Shape::Set(_) | Shape::String | Shape::Time(_) | Shape::Decimal
+    )
 }

@@ -3,7 +3,8 @@
 //!
 //! | general form | specific form |
 //! |---|---|
-//! | `Text` | `Decimal` |
+//! | `Text` or `String` | `Decimal` |
+//! | `String` | `Text` |
 //! | a `Timestamp` at midnight in UTC | `Date` |
 //! | `Ring<T, N>`, or a `Map<T, bool, N>` to `true` | `Set<T, N>` |
 //! | `Ring<(K, V), N>` | `Map<K, V, N>` |
@@ -14,7 +15,8 @@ use super::{Filled, Fit, misfit, shown};
 use crate::decimal::{Decimal, TEXT_BYTES};
 use crate::id::unpadded;
 use crate::plain::Plain;
-use crate::schema::{Collection, Shape, Type};
+use crate::schema::growing::string_at;
+use crate::schema::{Collection, Out, Shape, Type};
 use crate::time::{Date, Kind, Timestamp};
 
 const FITS: &str = "the bytes have the size of their type";
@@ -42,6 +44,8 @@ pub(super) fn fit(from: &Type, to: &Type) -> Fit {
         _ if is_specific(from, to) => Fit::Depends,
         _ if to.is_uuid() => Fit::Never,
         (Shape::Text(bytes), Shape::Text(capacity)) => holds(bytes, capacity),
+        (Shape::Text(_) | Shape::Decimal, Shape::String) => Fit::Always,
+        (Shape::String, Shape::Text(_)) => Fit::Depends,
         (Shape::Decimal, Shape::Text(capacity)) => holds(TEXT_BYTES, capacity),
         (Shape::Time(Kind::Date), Shape::Time(Kind::Timestamp)) => Fit::Always,
         _ => Fit::Never,
@@ -51,7 +55,7 @@ pub(super) fn fit(from: &Type, to: &Type) -> Fit {
 /// Returns whether `to` is the specific form of the single value `from`.
 pub(super) fn is_specific(from: &Type, to: &Type) -> bool {
     match (from.shape(), to.shape()) {
-        (Shape::Text(_), Shape::Decimal) => !from.is_uuid(),
+        (Shape::Text(_) | Shape::String, Shape::Decimal) => !from.is_uuid(),
         (Shape::Time(Kind::Timestamp), Shape::Time(Kind::Date)) => true,
         _ => false,
     }
@@ -66,16 +70,29 @@ pub(in crate::schema) fn may_refuse_entries(from: &Collection, to: &Collection) 
 pub(super) fn may_repeat_keys(from: &Collection, to: &Collection) -> bool {
     let (was, is) = (from.columns[0].1, to.columns[0].1);
     let may_merge = || matches!(was.shape(), Shape::Tuple(_) | Shape::Struct(_) | Shape::Option(_)) && was != is;
-    to.head_at.is_none() && (from.head_at.is_some() || may_merge())
+    to.is_keyed() && (!from.is_keyed() || may_merge())
 }
 
 /// Converts a single value to its other form.
-pub(super) fn convert(from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> Filled {
+pub(super) fn convert(from: &Type, to: &Type, bytes: &[u8], out: &mut Out<'_>) -> Filled {
     let refuse = |why: String| misfit(format!("contains {}, which is no {}: {why}", shown(from, bytes), to.name()));
     let converted = match (from.shape(), to.shape()) {
         (Shape::Text(capacity), Shape::Text(_)) if from.is_uuid() || !to.is_uuid() => {
             bytes[..bytes[..capacity].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)].to_vec()
         }
+        (Shape::String, Shape::String) => return Ok(out.put_string(string_at(bytes))?),
+        (Shape::Text(capacity), Shape::String) => return Ok(out.put_string(unpadded(&bytes[..capacity]))?),
+        (Shape::Decimal, Shape::String) => {
+            return Ok(out.put_string(Decimal::from_bytes(bytes).expect(FITS).to_string().as_bytes())?);
+        }
+        (Shape::String, Shape::Text(_)) if !to.is_uuid() => match string_at(bytes) {
+            text if text.contains(&0) => return Err(refuse("it has a zero byte".into())),
+            text => text.to_vec(),
+        },
+        (Shape::String, Shape::Decimal) => String::from_utf8_lossy(string_at(bytes))
+            .parse::<Decimal>()
+            .map_err(|why| refuse(why.to_string()))?
+            .to_bytes(),
         (Shape::Text(capacity), Shape::Decimal) => match unpadded(&bytes[..capacity]) {
             // This was the zero of a Python class's `Decimal`.
             [] if capacity == TEXT_BYTES => Vec::new(),

@@ -10,7 +10,8 @@ pub(super) mod unions;
 use std::collections::HashSet;
 
 use crate::json::{self, TypeNames};
-use crate::schema::{Collection, Enum, Field, Shape, Type, meaning};
+use crate::schema::growing::TooLarge;
+use crate::schema::{Collection, Enum, Field, Out, Shape, Type};
 use crate::suggest::excerpt;
 pub use differences::differences;
 pub(super) use forms::{collections, may_refuse_entries};
@@ -80,6 +81,12 @@ fn shown(ty: &Type, bytes: &[u8]) -> String {
     excerpt(&json::from_bytes(ty, bytes, &TypeNames::default()).unwrap_or_default().to_string()).to_string()
 }
 
+impl From<TooLarge> for Misfit {
+    fn from(why: TooLarge) -> Misfit {
+        misfit(format!("is too large: {why}"))
+    }
+}
+
 impl Misfit {
     fn within(mut self, field: &str) -> Misfit {
         if let Misfit::Value { path, .. } | Misfit::Variant { path } = &mut self {
@@ -92,10 +99,13 @@ impl Misfit {
 impl Direction {
     pub(super) fn convert(self, from: &Type, to: &Type, bytes: &[u8]) -> Result<Vec<u8>, Misfit> {
         let mut out = vec![0; to.size()];
-        self.fill(from, to, bytes, &mut out).map(|()| out)
+        let zeros = &mut Out::new(&mut out);
+        self.fill(from, to, bytes, zeros)?;
+        zeros.check()?;
+        Ok(out)
     }
 
-    fn fill(self, from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> Filled {
+    fn fill(self, from: &Type, to: &Type, bytes: &[u8], out: &mut Out<'_>) -> Filled {
         match (from.shape(), to.shape()) {
             (Shape::Scalar(was), Shape::Scalar(is)) if was == is => copy(to, bytes, out),
             (Shape::Time(was), Shape::Time(is)) if was == is => copy(to, bytes, out),
@@ -125,7 +135,7 @@ impl Direction {
                 let kept = was_length.min(length);
                 let is_rest_zero = || bytes[kept * was.size()..from.size()].iter().all(|byte| *byte == 0);
                 require(was_length <= length || self == Direction::Back && is_rest_zero())?;
-                (0..kept).try_for_each(|i| self.item(was, is, &bytes[i * was.size()..], &mut out[i * is.size()..]))
+                (0..kept).try_for_each(|i| self.item(was, is, &bytes[i * was.size()..], &mut out.at(i * is.size())))
             }
             _ if let Some((was, is)) = collections(from, to) => self.entries(&was, &is, bytes, out),
             _ if numbers::fit(from, to) != Fit::Never => {
@@ -135,7 +145,7 @@ impl Direction {
         }
     }
 
-    fn item(self, from: &Type, to: &Type, bytes: &[u8], out: &mut [u8]) -> Filled {
+    fn item(self, from: &Type, to: &Type, bytes: &[u8], out: &mut Out<'_>) -> Filled {
         match self.fill(from, to, bytes, out) {
             Err(_) if self == Direction::Trimming => {
                 out[..to.size()].fill(0);
@@ -146,13 +156,13 @@ impl Direction {
         }
     }
 
-    fn some(self, from: &Type, some: &Field, bytes: &[u8], out: &mut [u8]) -> Filled {
+    fn some(self, from: &Type, some: &Field, bytes: &[u8], out: &mut Out<'_>) -> Filled {
         out[0] = 1;
-        self.fill(from, &some.ty, bytes, &mut out[some.offset as usize..])
+        self.fill(from, &some.ty, bytes, &mut out.at(some.offset as usize))
     }
 
     /// A view may give several variants the same name. The first one that holds the value is taken.
-    fn variant(self, from: &Enum, to: &Enum, bytes: &[u8], out: &mut [u8]) -> Filled {
+    fn variant(self, from: &Enum, to: &Enum, bytes: &[u8], out: &mut Out<'_>) -> Filled {
         let tag = u32::from_le_bytes(bytes[..4].try_into().expect("an enum has a tag of four bytes"));
         let variant = from.variants.get(tag as usize).ok_or(Misfit::Layout)?;
         let mut failure = Misfit::Variant { path: String::new() };
@@ -160,7 +170,7 @@ impl Direction {
             out[..4].copy_from_slice(&tag.to_le_bytes());
             let filled = match (variant.held(), target.held()) {
                 (Some(was), Some(is)) if was.name == is.name => {
-                    self.fill(&was.ty, &is.ty, &bytes[was.offset as usize..], &mut out[is.offset as usize..])
+                    self.fill(&was.ty, &is.ty, &bytes[was.offset as usize..], &mut out.at(is.offset as usize))
                 }
                 _ => self.fields(&variant.fields, &target.fields, bytes, out).map_err(|why| why.within(&target.name)),
             };
@@ -172,12 +182,13 @@ impl Direction {
     }
 
     /// Carries the items or entries of a collection over in their order, to the first slots.
-    fn entries(self, from: &Collection, to: &Collection, bytes: &[u8], out: &mut [u8]) -> Filled {
+    fn entries(self, from: &Collection, to: &Collection, bytes: &[u8], out: &mut Out<'_>) -> Filled {
         let slots = from.slots(bytes);
         if slots.len() > to.capacity && self != Direction::Trimming {
             return Err(misfit(format!("has {} entries, and the new capacity is {}", slots.len(), to.capacity)));
         }
         let mut keys = forms::may_repeat_keys(from, to).then(HashSet::new);
+        to.begin(out, slots.len().min(to.capacity))?;
         let mut len = 0;
         for slot in slots {
             if len == to.capacity {
@@ -189,7 +200,7 @@ impl Direction {
                 Err(why) if self != Direction::Trimming => return Err(why),
                 Err(_) => {
                     for (column, (_, item)) in to.columns.iter().enumerate() {
-                        out[to.offset(column, len)..][..item.size()].fill(0);
+                        out.slot(to, column, len)[..item.size()].fill(0);
                     }
                 }
             }
@@ -203,25 +214,25 @@ impl Direction {
         (from, slot): (&Collection, usize),
         (to, position): (&Collection, usize),
         bytes: &[u8],
-        out: &mut [u8],
+        out: &mut Out<'_>,
     ) -> Filled {
         for (column, ((_, was), (_, is))) in from.columns.iter().zip(&to.columns).enumerate() {
-            self.fill(was, is, &bytes[from.offset(column, slot)..], &mut out[to.offset(column, position)..])?;
+            self.fill(was, is, &bytes[from.offset(bytes, column, slot)..], &mut out.slot(to, column, position))?;
         }
         if from.is_set() && to.is_map() {
-            out[to.offset(1, position)] = true.into();
-        } else if from.is_map() && to.is_set() && bytes[from.offset(1, slot)] == 0 {
-            let key = shown(from.columns[0].1, &bytes[from.offset(0, slot)..]);
+            out.slot(to, 1, position)[0] = true.into();
+        } else if from.is_map() && to.is_set() && bytes[from.offset(bytes, 1, slot)] == 0 {
+            let key = shown(from.columns[0].1, &bytes[from.offset(bytes, 0, slot)..]);
             return Err(misfit(format!("maps {key} to `false`, which a set cannot express")));
         }
         Ok(())
     }
 
-    fn fields(self, from: &[Field], to: &[Field], bytes: &[u8], out: &mut [u8]) -> Filled {
+    fn fields(self, from: &[Field], to: &[Field], bytes: &[u8], out: &mut Out<'_>) -> Filled {
         let mut carried = 0;
         let mut is_any_missing = false;
         for target in to {
-            let out = &mut out[target.offset as usize..];
+            let out = &mut out.at(target.offset as usize);
             let name = unmarked(&target.name);
             match from.iter().find(|field| unmarked(&field.name) == name && name != DROPPED && name != GONE) {
                 Some(field) => {
@@ -242,7 +253,7 @@ impl Direction {
         require(!is_any_left || self == Direction::Back && !is_any_missing)
     }
 
-    fn field(self, from: &Field, to: &Field, bytes: &[u8], out: &mut [u8]) -> Filled {
+    fn field(self, from: &Field, to: &Field, bytes: &[u8], out: &mut Out<'_>) -> Filled {
         if none_is_default(&from.ty) && bytes[0] == 0 {
             to.write_initial(out);
         } else if !from.name.starts_with(TRIMMED) {
@@ -262,13 +273,11 @@ pub(super) fn none_is_default(ty: &Type) -> bool {
 
 /// Fails if the key in this slot equals an earlier one.
 fn add_key(keys: &mut HashSet<Vec<u8>>, of: &Collection, slot: usize, bytes: &[u8]) -> Filled {
-    let (ty, key) = (of.columns[0].1, &bytes[of.offset(0, slot)..]);
-    let mut value = Vec::new();
-    meaning::write(ty, ty, key, &mut value);
-    if keys.insert(value) { Ok(()) } else { Err(misfit(format!("contains {} twice", shown(ty, key)))) }
+    let (ty, key) = (of.columns[0].1, &bytes[of.offset(bytes, 0, slot)..]);
+    if keys.insert(ty.meaning(key)) { Ok(()) } else { Err(misfit(format!("contains {} twice", shown(ty, key)))) }
 }
 
-fn copy(ty: &Type, bytes: &[u8], out: &mut [u8]) -> Filled {
+fn copy(ty: &Type, bytes: &[u8], out: &mut Out<'_>) -> Filled {
     out[..ty.size()].copy_from_slice(&bytes[..ty.size()]);
     Ok(())
 }

@@ -20,7 +20,8 @@ pub(in crate::schema) fn member<'a>(union: &'a Type, of: &Type) -> Option<(usize
     };
     let is_similar = |held: &Type| match kind {
         Shape::Enum(_) | Shape::Option(_) => false,
-        Shape::Scalar(_) | Shape::Time(_) | Shape::Text(_) if leaf_fit(of, held) == Fit::Never => false,
+        Shape::Scalar(_) | Shape::Time(_) | Shape::Text(_) | Shape::String if leaf_fit(of, held) == Fit::Never => false,
+        Shape::Text(_) | Shape::String => matches!(held.shape(), Shape::Text(_) | Shape::String),
         _ => discriminant(&held.shape()) == discriminant(&kind),
     };
     match kind {

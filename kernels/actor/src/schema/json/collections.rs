@@ -1,15 +1,16 @@
-//! A `Ring`, a `Map` and a `Set` as JSON.
+//! Collections as JSON.
 
 use std::collections::HashSet;
 
 use serde_json::Value;
 
 use super::{Encoder, Error, Step, TypeNames, decode, parse, to_bytes};
-use crate::schema::{Collection, Type};
+use crate::schema::{Collection, Out, Type};
 
 pub fn decode_collection(layout: &Collection, bytes: &[u8], names: &TypeNames) -> Value {
-    let cell =
-        |column: usize, slot: usize| decode(layout.columns[column].1, &bytes[layout.offset(column, slot)..], names);
+    let cell = |column: usize, slot: usize| {
+        decode(layout.columns[column].1, &bytes[layout.offset(bytes, column, slot)..], names)
+    };
     let name = |key: Value| key.as_str().map_or_else(|| key.to_string(), str::to_owned);
     let slots = layout.slots(bytes);
     if layout.has_named_keys() {
@@ -22,9 +23,14 @@ pub fn decode_collection(layout: &Collection, bytes: &[u8], names: &TypeNames) -
 }
 
 impl<'a> Encoder<'a> {
-    pub(super) fn collection(&mut self, layout: &Collection<'a>, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
+    pub(super) fn collection(
+        &mut self,
+        layout: &Collection<'a>,
+        value: &'a Value,
+        to: &mut Out<'_>,
+    ) -> Result<(), Error> {
         let (what, of) = if layout.has_named_keys() { ("an object", "entries") } else { ("an array", "items") };
-        let expected = format!("{what} of up to {} {of}", layout.capacity);
+        let expected = if layout.grows() { what.into() } else { format!("{what} of up to {} {of}", layout.capacity) };
         let entries: Vec<(Step, &Value)> = match value {
             Value::Object(object) if layout.has_named_keys() => {
                 object.iter().map(|(name, value)| (Step::Name(name), value)).collect()
@@ -37,7 +43,7 @@ impl<'a> Encoder<'a> {
         if entries.len() > layout.capacity {
             return Err(self.error(&expected, format!("one of {}", entries.len())));
         }
-        layout.set_len(to, entries.len());
+        layout.begin(to, entries.len()).map_err(|why| self.too_large(why))?;
         let (last, mut keys) = (layout.columns.len() - 1, HashSet::new());
         for (slot, (step, value)) in entries.into_iter().enumerate() {
             let name = if let Step::Name(name) = step { Some(name) } else { None };
@@ -46,14 +52,14 @@ impl<'a> Encoder<'a> {
                 if layout.is_map() {
                     let key;
                     (key, value) = this.entry(layout.columns[0].1, name, value)?;
-                    to[layout.offset(0, slot)..][..key.len()].copy_from_slice(&key);
+                    to.slot(layout, 0, slot).put_copy(layout.columns[0].1, &key);
                     if !keys.insert(key) {
                         return Err(this.error("each key once", "this one again".into()));
                     }
                 }
-                let (item, at) = (layout.columns[last].1, layout.offset(last, slot));
-                this.value(item, value, &mut to[at..])?;
-                if layout.is_set() && !keys.insert(to[at..][..item.size()].to_vec()) {
+                let (item, to) = (layout.columns[last].1, &mut to.slot(layout, last, slot));
+                this.value(item, value, to)?;
+                if layout.is_set() && !keys.insert(item.meaning(to)) {
                     return Err(this.error("each item of a set once", "this one again".into()));
                 }
                 Ok(())

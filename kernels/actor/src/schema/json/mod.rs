@@ -11,12 +11,12 @@
 //! | enum | `{"Variant": {fields}}`; `"Variant"` where it needs no fields |
 //! | `Option` | the value, or `null`; `{"Some": value}` where the value itself may be `null` |
 //! | `Result` | `{"Ok": value}` or `{"Err": value}` |
-//! | `Text`, `Uuid` | text |
+//! | `Text`, `String`, `Uuid` | text |
 //! | `Decimal` | text: `"12.50"`. A whole number is read too |
 //! | `Timestamp`, `Date`, `Duration` | text: `"2026-01-31T09:30:00.000000Z"`, `"2026-01-31"`, `"1.5s"` |
-//! | `Ring` | an array of up to its capacity, the oldest item first |
+//! | `Ring`, `List` | an array of up to its capacity, the oldest item first |
 //! | `Set` | an array without duplicates |
-//! | `Map` | an object; where its keys are actor ids or have parts, an array of `[key, value]` |
+//! | `Map`, `Dict` | an object; where its keys are actor ids or have parts, an array of `[key, value]` |
 //! | `Timer` | `null`; one that is set is shown as text, and cannot be written |
 //! | actor id | `{"type": "airport", "key": "JFK"}`; the type may be hex (`"0x1a2b3c4d"`), and `null` is no actor |
 
@@ -36,7 +36,8 @@ use crate::decimal::Decimal;
 use crate::id::reserved::FAILED_TIMERS;
 use crate::id::{ActorId, Form, Key, KeyType, NUMBER, NameBuffer, TypeId, UntypedKey};
 use crate::plain::Plain;
-use crate::schema::{Enum, Field, Scalar, ScalarValue, Schema, Shape, Type, Variant};
+use crate::schema::growing::{TooLarge, string_at};
+use crate::schema::{Enum, Field, Out, Scalar, ScalarValue, Schema, Shape, Type, Variant};
 use crate::suggest::{self, excerpt};
 use crate::time;
 use crate::timer::is_timer;
@@ -229,14 +230,16 @@ impl<'de> Visitor<'de> for UniqueVisitor {
 /// Encodes the value that the JSON describes. Padding is zero.
 pub fn to_bytes(ty: &Type, value: &Value, names: &TypeNames) -> Result<Vec<u8>, Error> {
     let mut bytes = vec![0; ty.size()];
-    write_bytes(ty, value, names, &mut bytes)?;
+    write_bytes(ty, value, names, &mut Out::new(&mut bytes))?;
     Ok(bytes)
 }
 
-/// Like [`to_bytes`], but writes into `zeros`, which has the type's size.
+/// Like [`to_bytes`], but writes a part of a value.
 #[doc(hidden)]
-pub fn write_bytes(ty: &Type, value: &Value, names: &TypeNames, zeros: &mut [u8]) -> Result<(), Error> {
-    Encoder { names, path: Vec::new() }.value(ty, value, zeros)
+pub fn write_bytes(ty: &Type, value: &Value, names: &TypeNames, zeros: &mut Out<'_>) -> Result<(), Error> {
+    let mut encoder = Encoder { names, path: Vec::new() };
+    encoder.value(ty, value, zeros)?;
+    zeros.check().map_err(|why| encoder.too_large(why))
 }
 
 /// Decodes a value to JSON. Returns `None` if the bytes are not a value of the type (see [`Type::accepts`]).
@@ -255,7 +258,7 @@ enum Step<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    fn value(&mut self, ty: &'a Type, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
+    fn value(&mut self, ty: &'a Type, value: &'a Value, to: &mut Out<'_>) -> Result<(), Error> {
         match ty.shape() {
             Shape::Scalar(Scalar::Bool) => match value {
                 Value::Bool(b) => to[0] = *b as u8,
@@ -268,6 +271,10 @@ impl<'a> Encoder<'a> {
             Shape::Array(item, length) => self.array(item, length, value, to)?,
             Shape::Text(_) if ty.is_uuid() => put(self.uuid(value)?, to),
             Shape::Text(capacity) => self.text(capacity, value, to)?,
+            Shape::String => {
+                let text = value.as_str().ok_or_else(|| self.mismatch("text", value))?;
+                to.put_string(text.as_bytes()).map_err(|why| self.too_large(why))?;
+            }
             Shape::Time(kind) => put(self.time(kind, value)?, to),
             Shape::Decimal => put(self.decimal(value)?, to),
             Shape::Ring(layout) | Shape::Map(layout) | Shape::Set(layout) => self.collection(&layout, value, to)?,
@@ -382,7 +389,7 @@ impl<'a> Encoder<'a> {
         Ok(ActorId::new(type_id, key))
     }
 
-    fn array(&mut self, item: &'a Type, length: usize, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
+    fn array(&mut self, item: &'a Type, length: usize, value: &'a Value, to: &mut Out<'_>) -> Result<(), Error> {
         let items = match value {
             Value::Array(items) => items,
             _ => return Err(self.mismatch(&format!("an array of {length} items"), value)),
@@ -391,13 +398,13 @@ impl<'a> Encoder<'a> {
             return Err(self.error(&format!("an array of {length} items"), format!("one of {}", items.len())));
         }
         for (i, value) in items.iter().enumerate() {
-            let to = &mut to[i * item.size()..];
+            let to = &mut to.at(i * item.size());
             self.at(Step::Index(i), |this| this.value(item, value, to))?;
         }
         Ok(())
     }
 
-    fn fields(&mut self, fields: &'a [Field], what: &str, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
+    fn fields(&mut self, fields: &'a [Field], what: &str, value: &'a Value, to: &mut Out<'_>) -> Result<(), Error> {
         let names = || fields.iter().map(|field| field.name.as_str());
         let Value::Object(object) = value else { return Err(self.mismatch(what, value)) };
         let missing = || names().filter(|name| !object.contains_key(*name));
@@ -415,7 +422,7 @@ impl<'a> Encoder<'a> {
             return Err(self.error(what, format!("no field `{name}`{also}")));
         }
         for field in fields {
-            let to = &mut to[field.offset as usize..];
+            let to = &mut to.at(field.offset as usize);
             match object.get(&field.name) {
                 Some(value) => self.at(Step::Name(&field.name), |this| this.value(&field.ty, value, to))?,
                 None => field.write_initial(to),
@@ -446,29 +453,29 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    fn tuple(&mut self, items: &'a [Field], value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
+    fn tuple(&mut self, items: &'a [Field], value: &'a Value, to: &mut Out<'_>) -> Result<(), Error> {
         let expected = format!("an array of {} items", items.len());
         let Value::Array(values) = value else { return Err(self.mismatch(&expected, value)) };
         if values.len() != items.len() {
             return Err(self.error(&expected, format!("one of {}", values.len())));
         }
         for (i, (item, value)) in items.iter().zip(values).enumerate() {
-            self.at(Step::Index(i), |this| this.value(&item.ty, value, &mut to[item.offset as usize..]))?;
+            self.at(Step::Index(i), |this| this.value(&item.ty, value, &mut to.at(item.offset as usize)))?;
         }
         Ok(())
     }
 
-    fn option(&mut self, some: &'a Field, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
+    fn option(&mut self, some: &'a Field, value: &'a Value, to: &mut Out<'_>) -> Result<(), Error> {
         let inner = match value {
             Value::Null => return Ok(()),
             Value::Object(object) if may_be_null(&some.ty) && object.len() == 1 => object.get("Some"),
             _ => None,
         };
         put(1u32, to);
-        self.value(&some.ty, inner.unwrap_or(value), &mut to[some.offset as usize..])
+        self.value(&some.ty, inner.unwrap_or(value), &mut to.at(some.offset as usize))
     }
 
-    fn variant(&mut self, e: &'a Enum, value: &'a Value, to: &mut [u8]) -> Result<(), Error> {
+    fn variant(&mut self, e: &'a Enum, value: &'a Value, to: &mut Out<'_>) -> Result<(), Error> {
         static EMPTY: LazyLock<Value> = LazyLock::new(|| Value::Object(Map::new()));
         let what = format!("a {}: one of {}", e.name, suggest::list(e.variants.iter().map(|v| v.name.as_str())));
         let (name, fields) = match value {
@@ -494,7 +501,7 @@ impl<'a> Encoder<'a> {
             return Err(self.error(&format!("`{name}` with its fields"), format!("\"{name}\" alone")).hint(hint));
         }
         if let (Some(held), Some(value)) = (variant.held(), fields) {
-            let to = &mut to[held.offset as usize..];
+            let to = &mut to.at(held.offset as usize);
             return self.at(Step::Name(&variant.name), |this| this.value(&held.ty, value, to));
         }
         let what = match variant.fields.as_slice() {
@@ -502,6 +509,10 @@ impl<'a> Encoder<'a> {
             fields => format!("an object with {name}'s {}", suggest::list(fields.iter().map(|f| f.name.as_str()))),
         };
         self.at(Step::Name(&variant.name), |this| this.fields(&variant.fields, &what, fields.unwrap_or(&EMPTY), to))
+    }
+
+    fn too_large(&self, why: TooLarge) -> Error {
+        self.error("a smaller value", format!("that {why}"))
     }
 
     fn mismatch(&self, expected: &str, found: &Value) -> Error {
@@ -597,7 +608,7 @@ fn placeholder(ty: &Type) -> String {
         Shape::Scalar(number) => if number.is_float() { "0.0" } else { "0" }.into(),
         Shape::ActorId => "{\"type\": \"TYPE\", \"key\": 0}".into(),
         Shape::Array(item, length) => format!("[{}]", vec![placeholder(item); length].join(", ")),
-        Shape::Text(_) => "\"\"".into(),
+        Shape::Text(_) | Shape::String => "\"\"".into(),
         Shape::Time(kind) => format!("\"{}\"", kind.format(0)),
         Shape::Decimal => "\"0\"".into(),
         Shape::Map(layout) if layout.has_named_keys() => "{}".into(),
@@ -627,6 +638,7 @@ fn decode(ty: &Type, bytes: &[u8], names: &TypeNames) -> Value {
             let text = bytes[..capacity].split(|byte| *byte == 0).next().unwrap_or_default();
             Value::String(String::from_utf8_lossy(text).into())
         }
+        Shape::String => Value::String(String::from_utf8_lossy(string_at(bytes)).into()),
         Shape::Time(kind) => Value::String(kind.format(get(bytes))),
         Shape::Decimal => Value::String(get::<Decimal>(bytes).to_string()),
         Shape::Ring(layout) | Shape::Map(layout) | Shape::Set(layout) => {

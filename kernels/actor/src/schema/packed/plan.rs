@@ -1,12 +1,15 @@
 //! Compiles a type into the steps that pack and unpack its values.
 
+use serde::{Deserialize, Serialize};
+
+use crate::schema::growing::Widths;
 use crate::schema::{Collection, Field, Shape, Type};
 
 /// The bytes of an `ActorId` before its padding.
 const ID_BYTES: usize = 12;
 
 /// One part of a value. Offsets count from the start of the state, or of the enclosing item.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Step {
     /// Adjacent scalars.
     Scalars {
@@ -28,13 +31,38 @@ pub enum Step {
         capacity: usize,
         columns: Box<[Items]>,
     },
+    Growing(Growing),
     Enum {
         at: usize,
         variants: Box<[Vec<Step>]>,
     },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A handle, and the columns of its buffer. Their offsets count from the start of each column.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Growing {
+    pub at: usize,
+    pub kind: Contents,
+    pub widths: Widths,
+    pub columns: Box<[Items]>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Contents {
+    Text,
+    List,
+    /// A dict or a set.
+    Keyed,
+}
+
+impl Growing {
+    #[inline(always)]
+    pub fn is_keyed(&self) -> bool {
+        self.kind == Contents::Keyed
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scalars {
     /// Any bytes are valid.
     Integers,
@@ -44,13 +72,21 @@ pub enum Scalars {
 }
 
 /// The items of an array.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Items {
     pub at: usize,
     pub item_bytes: usize,
     pub steps: Vec<Step>,
     /// Set if an item is nothing but scalars of one kind, so that many items are copied at once.
     pub dense: Option<Scalars>,
+    /// Whether an item contains handles.
+    pub grows: bool,
+}
+
+pub fn of_value(ty: &Type) -> Vec<Step> {
+    let mut steps = Vec::new();
+    add(ty, 0, &mut steps);
+    steps
 }
 
 pub fn of_state(state: &Type) -> Vec<Step> {
@@ -70,7 +106,7 @@ pub fn of_fields(fields: &[Field]) -> Vec<Step> {
 pub fn empty_bytes(steps: &[Step]) -> usize {
     let of = |step: &Step| match step {
         Step::Scalars { bytes, .. } => *bytes,
-        Step::Text { .. } => 1,
+        Step::Text { .. } | Step::Growing(_) => 1,
         Step::Array { items, count } => count * empty_bytes(&items.steps),
         Step::Collection { head_at, .. } => 1 + usize::from(head_at.is_some()),
         Step::Enum { variants, .. } => 1 + variants.first().map_or(0, |first| empty_bytes(first)),
@@ -81,6 +117,10 @@ pub fn empty_bytes(steps: &[Step]) -> usize {
 fn add(ty: &Type, at: usize, steps: &mut Vec<Step>) {
     match (ty, ty.shape()) {
         (_, Shape::Text(capacity)) => steps.push(Step::Text { at, capacity }),
+        (_, Shape::String) => {
+            let columns = Box::new([items(&Type::U8, 0)]);
+            steps.push(Step::Growing(Growing { at, kind: Contents::Text, widths: Widths::TEXT, columns }));
+        }
         (_, Shape::Ring(of) | Shape::Map(of) | Shape::Set(of)) => steps.push(collection(&of, at)),
         (Type::Struct(of), _) => add_fields(&of.fields, at, steps),
         (Type::Enum(of), _) => {
@@ -122,6 +162,11 @@ fn add_scalars(kind: Scalars, at: usize, bytes: usize, steps: &mut Vec<Step>) {
 }
 
 fn collection(of: &Collection, at: usize) -> Step {
+    if of.grows() {
+        let kind = if of.is_keyed() { Contents::Keyed } else { Contents::List };
+        let columns = of.columns.iter().map(|(_, item)| items(item, 0)).collect();
+        return Step::Growing(Growing { at, kind, widths: of.widths(), columns });
+    }
     Step::Collection {
         head_at: of.head_at.map(|head_at| at + head_at),
         len_at: at + of.len_at,
@@ -131,13 +176,12 @@ fn collection(of: &Collection, at: usize) -> Step {
 }
 
 fn items(item: &Type, at: usize) -> Items {
-    let mut steps = Vec::new();
-    add(item, 0, &mut steps);
+    let steps = of_value(item);
     let dense = match steps[..] {
         [Step::Scalars { kind, at: 0, bytes }] if bytes == item.size() => Some(kind),
         _ => None,
     };
-    Items { at, item_bytes: item.size(), steps, dense }
+    Items { at, item_bytes: item.size(), steps, dense, grows: item.grows() }
 }
 
 /// Returns the slots of `len` items from `head` on: those up to the end of the array, and those from its start.

@@ -33,7 +33,8 @@ fn fill(ty: &Type, random: &mut ChaCha8Rng, zeros: &mut [u8]) {
             }
             for slot in of.slots(zeros) {
                 for (column, (_, item)) in of.columns.iter().enumerate() {
-                    fill(item, random, &mut zeros[of.offset(column, slot)..]);
+                    let at = of.offset(zeros, column, slot);
+                    fill(item, random, &mut zeros[at..]);
                 }
             }
         }

@@ -210,6 +210,7 @@ impl Lower<'_> {
             IsInfinite => "is_infinite",
             ToBits => "to_bits",
             FromBits => "from_bits",
+            Heap(_) => unreachable!("a type that grows has no device code"),
         };
         Some(apply(function, &self.fitting(function, values, arguments.iter().map(|argument| &argument.ty), whole)))
     }

@@ -190,6 +190,7 @@ impl Emitter<'_> {
                 };
                 quote_spanned!(span=> ::ringhold::rt::Abort::unless(#(#values,)* ::ringhold::rt::FaultKind::#kind, #line, #tag)?)
             }
+            Heap(_) => unreachable!("the macro refuses types that grow"),
             FloatAbs => inherent("abs"),
             Sqrt => inherent("sqrt"),
             Floor => inherent("floor"),

@@ -10,7 +10,7 @@ mod supervisor;
 use ringhold_actor::id::{FullKey, Key};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::schema::packed::payload::{packed, unpack};
-use ringhold_actor::schema::{Field, Schema, Type};
+use ringhold_actor::schema::{Field, Out, Schema, Type};
 use ringhold_actor::suggest;
 use ringhold_wire::tls::{DEFAULT_TENANT, check_tenant};
 use ringhold_wire::wire::TypeVersions;
@@ -182,7 +182,7 @@ fn layout_json(of: &Type) -> Value {
             add_defaults(&field.ty, &mut described["ty"]);
             if field.default.is_some() {
                 let mut bytes = vec![0; field.ty.size()];
-                field.write_initial(&mut bytes);
+                field.write_initial(&mut Out::new(&mut bytes));
                 described["default_value"] = json::from_bytes(&field.ty, &bytes, &type_names(&[])).into();
             }
         }

@@ -32,13 +32,13 @@ impl KeyRows {
     }
 
     pub fn of(&self, keys: &[FullKey]) -> Rows {
-        let (mut packed, mut state) = (Vec::new(), vec![0; self.state.size()]);
+        let mut rows = Rows::empty(self.selection.clone());
+        let mut state = vec![0; self.state.size()];
         for key in keys {
             key.write(&self.state, &mut state);
-            self.selection
-                .pack(&Row { key: key.key, handled: key.form().join(0), faults: 0, state: &state }, &mut packed);
+            rows.push(&Row { key: key.key, handled: key.form().join(0), faults: 0, state: &state });
         }
-        Rows::new(self.selection.clone(), packed).expect("only whole rows were packed")
+        rows
     }
 }
 

@@ -89,7 +89,7 @@ impl<A> Table<A> {
         let ((to, queue), merged, mut reading) = (mpsc::channel(2), selection.clone(), JoinSet::new());
         reading.spawn(async move {
             let read = match order {
-                Some(order) => merge(readers, order.key_bytes(), &merged, &to).await,
+                Some(order) => merge(readers, order, &merged, &to).await,
                 None => each(readers, |reader| pass_on(reader, to.clone())).await.map(drop),
             };
             let _ = to.send(read.map(|()| Item::End)).await;
@@ -241,11 +241,12 @@ async fn pass_on(mut reader: DeviceReader, to: Queue) -> Result<(), TableError> 
 /// The sorted entries of a device, each a sort key and a row. It is the greater the smaller its next entry is.
 struct Sorted {
     reader: DeviceReader,
-    key_bytes: usize,
+    order: Order,
     selection: Arc<Selection>,
     page: Vec<u8>,
-    /// The place of the next entry in the page.
+    /// The place of the next entry in the page, and the size of its key.
     entry: Range<usize>,
+    key_bytes: usize,
     matched: u64,
 }
 
@@ -258,7 +259,9 @@ impl Sorted {
     /// Moves to the following entry of the page.
     fn advance(&mut self) -> Result<(), TableError> {
         let rest = &self.page[self.entry.end..];
-        let row_bytes = rest.get(self.key_bytes..).and_then(|row| self.selection.sent_bytes(row));
+        let key_bytes = self.order.key_bytes(rest);
+        let row_bytes = key_bytes.and_then(|bytes| self.selection.sent_bytes(&rest[bytes..]));
+        self.key_bytes = key_bytes.unwrap_or(0);
         if row_bytes.is_none() && !rest.is_empty() {
             return Err(self.reader.client.broken("rows of the table"));
         }
@@ -301,14 +304,15 @@ impl Eq for Sorted {}
 /// Merges the sorted rows of all devices.
 async fn merge(
     readers: Vec<DeviceReader>,
-    key_bytes: usize,
+    order: Order,
     selection: &Arc<Selection>,
     to: &Queue,
 ) -> Result<(), TableError> {
     let send = async |item| to.send(Ok(item)).await.map_err(|_| crate::client::Error::Closed);
     let begin = |reader| {
-        let selection = selection.clone();
-        let mut sorted = Box::new(Sorted { reader, key_bytes, selection, page: Vec::new(), entry: 0..0, matched: 0 });
+        let (order, selection) = (order.clone(), selection.clone());
+        let mut sorted =
+            Box::new(Sorted { reader, order, selection, page: Vec::new(), entry: 0..0, key_bytes: 0, matched: 0 });
         async move { sorted.fill().await.map(|()| sorted) }
     };
     let devices = each(readers, begin).await?;
@@ -316,7 +320,7 @@ async fn merge(
     let mut devices: BinaryHeap<_> = devices.into_iter().filter(|device| !device.entry().is_empty()).collect();
     let mut rows = Vec::new();
     while let Some(mut first) = devices.pop() {
-        rows.extend_from_slice(&first.entry()[key_bytes..]);
+        rows.extend_from_slice(&first.entry()[first.key_bytes..]);
         first.advance()?;
         if rows.len() >= MERGED_BYTES || first.entry().is_empty() {
             send(Item::Rows(std::mem::take(&mut rows))).await?;

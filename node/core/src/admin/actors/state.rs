@@ -10,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use ringhold_actor::id::{ActorId, Form};
 use ringhold_actor::message::Inspected;
+use ringhold_actor::registry::ActorType;
 use ringhold_wire::wire::{ActorState, Code, Failed, Request, Response};
 
 use super::{Actors, moved, truncated_answer, unknown_type};
@@ -44,7 +45,7 @@ impl Actors {
                 _ => Err(unexpected()),
             };
         };
-        let (about, state) = self.read(id, actor.state_bytes).await?;
+        let (about, state) = self.read(id, actor).await?;
         self.check_lease(false).await?;
         let (handled, form) = Form::split(about.handled);
         Ok(ActorState {
@@ -60,11 +61,12 @@ impl Actors {
         })
     }
 
-    async fn read(&self, id: ActorId, state_bytes: usize) -> Result<(Inspected, Vec<u8>), Failed> {
+    async fn read(&self, id: ActorId, of: &ActorType) -> Result<(Inspected, Vec<u8>), Failed> {
+        let state_bytes = of.state_bytes;
         for _ in 0..ATTEMPTS {
             let location @ Location { piece_bytes, .. } = self.locate(id)?;
             // Slots without room for a piece give an error.
-            if state_bytes <= piece_bytes || piece_bytes == 0 {
+            if state_bytes <= piece_bytes && !of.packing.grows() || piece_bytes == 0 {
                 let (_, payload) = self.send(id, None, 0).await?.answer().await?;
                 let (about, bytes) = Inspected::split(&payload).ok_or_else(truncated_answer)?;
                 if bytes.len() == state_bytes {
@@ -87,14 +89,15 @@ impl Actors {
         Err(Failed::new(Code::Unavailable, "cannot read the actor, because it keeps moving or restarting: try again"))
     }
 
-    /// Returns `None` if the pieces are not all from one copy, or are from a host with other slots.
+    /// Returns `None` if the pieces are not all from one copy, or are from a host with other slots. The first piece corrects
+    /// `state_bytes` if the state has a tail.
     async fn read_pieces(
         &self,
         id: ActorId,
-        state_bytes: usize,
+        mut state_bytes: usize,
         piece_bytes: usize,
     ) -> Result<Option<(Inspected, Vec<u8>)>, Failed> {
-        let mut offsets = (0..state_bytes as u32).step_by(piece_bytes);
+        let mut offset = 0;
         // Half of the asks that a device takes, which leaves the other half to clients.
         let in_flight_max = {
             let (_, dispatcher) = self.router.routes.dispatcher_of(id).ok_or_else(moved)?;
@@ -104,10 +107,9 @@ impl Actors {
         let mut state = Vec::with_capacity(state_bytes);
         let mut first = None;
         loop {
-            while in_flight.len() < in_flight_max
-                && let Some(offset) = offsets.next()
-            {
-                in_flight.push_back(self.send(id, None, offset).await?);
+            while in_flight.len() < in_flight_max && offset < state_bytes {
+                in_flight.push_back(self.send(id, None, offset as u32).await?);
+                offset += piece_bytes;
             }
             let Some(awaited) = in_flight.pop_front() else { break };
             let (_, payload) = awaited.answer().await?;
@@ -115,6 +117,7 @@ impl Actors {
             if first.get_or_insert(about).handled != about.handled {
                 return Ok(None);
             }
+            state_bytes = about.state_bytes as usize;
             state.extend_from_slice(bytes);
         }
         Ok(first.filter(|_| state.len() == state_bytes).map(|about| (about, state)))

@@ -30,7 +30,7 @@ pub(super) fn message(letter: &DeadLetter, registry: &Registry) -> Result<Vec<u8
             let formers = now.formers.iter().map(|former| (former.layout_hash, &former.schema.message));
             let writers = formers.chain([(now.layout_hash, &now.schema.message)]).filter(|(_, message)| {
                 let plain = payload::unpack(message, without_asker(&letter.payload, message.size(), may_have_asker));
-                plain.is_ok_and(|plain| plain.len() == message.size() && message.accepts(&plain))
+                plain.is_ok_and(|plain| (plain.len() == message.size() || message.grows()) && message.accepts(&plain))
             });
             let mut readings = writers.map(|(layout, _)| read_as(layout));
             readings.next().filter(|first| readings.all(|other| other == *first)).flatten()

@@ -2,6 +2,7 @@
 
 use ringhold_actor::message::{Header, Kind, PLAIN_BYTES_MAX, VALUE_BYTES_MAX};
 use ringhold_actor::registry::Registry;
+use ringhold_actor::schema::packed::payload::is_packed;
 
 use super::Dispatcher;
 
@@ -9,12 +10,16 @@ use super::Dispatcher;
 /// forwarded or kept. The second limit is generous, because such asks may wait for a long time.
 const RUNNING_BYTES_MAX: usize = 16 << 20;
 const DEFERRED_BYTES_MAX: usize = 1 << 30;
+/// The assumed size of a reply that grows, until there have been some.
+const FIRST_GUESS_BYTES: usize = 64 << 10;
 
 /// The admitted asks whose replies are packed. They are looked up only at a limit, so some may have moved on.
 #[derive(Default)]
 pub(super) struct LongAsks {
     running: Owed,
     deferred: Owed,
+    /// If replies can grow, the size of the largest recent one. Each ask counts with at least this much.
+    recent_bytes: usize,
 }
 
 /// Whether another ask may be admitted.
@@ -42,6 +47,19 @@ impl Owed {
 }
 
 impl LongAsks {
+    pub fn new(registry: &Registry) -> LongAsks {
+        let grows = registry.types().iter().any(|of| of.replies.grows());
+        LongAsks { recent_bytes: if grows { FIRST_GUESS_BYTES } else { 0 }, ..LongAsks::default() }
+    }
+
+    /// Adjusts the size that is assumed for replies that grow.
+    #[inline]
+    pub fn note_answer(&mut self, payload: &[u8]) {
+        if self.recent_bytes != 0 && is_packed(payload) {
+            self.recent_bytes = (self.recent_bytes - self.recent_bytes / 256).max(payload.len()).max(PLAIN_BYTES_MAX);
+        }
+    }
+
     pub fn room(&mut self, is_running: impl Fn(u64) -> bool, is_deferred: impl Fn(u64) -> bool) -> Room {
         if self.known_room() == Room::Free {
             return Room::Free;
@@ -71,13 +89,13 @@ impl LongAsks {
     }
 
     pub fn insert(&mut self, asker: u64, reply_bytes: usize) {
-        self.running.insert(asker, reply_bytes);
+        self.running.insert(asker, reply_bytes.max(self.recent_bytes));
     }
 }
 
-/// Returns the size of the layout of an ask's reply, if that is large enough to be packed.
+/// Returns the size of the layout of an ask's reply, if that is packed.
 pub(super) fn long_reply_bytes(registry: &Registry, ask: &Header) -> Option<usize> {
-    Some(registry.get(ask.to().type_id)?.reply_bytes).filter(|bytes| *bytes > PLAIN_BYTES_MAX)
+    registry.get(ask.to().type_id).filter(|of| of.replies.is_used()).map(|of| of.reply_bytes)
 }
 
 impl Dispatcher {
@@ -123,5 +141,22 @@ mod tests {
         assert_eq!(admit(|asker| asker != 7, |_| false), (17, Room::Soon));
         assert_eq!(admit(|_| false, |_| true), (1_025, Room::Unknown));
         assert_eq!(admit(|_| false, |_| false), (5_000, Room::Free));
+    }
+
+    #[test]
+    fn an_ask_counts_with_the_size_of_recent_replies_that_grow() {
+        let admitted = |recent_bytes| {
+            let mut long = LongAsks { recent_bytes, ..LongAsks::default() };
+            (0..).find(|asker| {
+                long.insert(*asker, 24);
+                long.room(|_| true, |_| false) != Room::Free
+            })
+        };
+        let mut long = LongAsks { recent_bytes: FIRST_GUESS_BYTES, ..LongAsks::default() };
+        let packed = [0, 0, 0, 0xfe].repeat(VALUE_BYTES_MAX / 4);
+        long.note_answer(&packed);
+        assert_eq!(admitted(long.recent_bytes), Some(16));
+        (0..2_000).for_each(|_| long.note_answer(&packed[..16]));
+        assert_eq!(admitted(long.recent_bytes), Some(5_526));
     }
 }

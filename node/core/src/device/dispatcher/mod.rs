@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use ringhold_actor::event::Event;
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::message::{HEADER_BYTES, Header, Kind, PLAIN_BYTES_MAX, Reason, split_first};
+use ringhold_actor::message::{HEADER_BYTES, Header, Kind, Reason, split_first};
 use ringhold_actor::registry::Registry;
 use ringhold_actor::tenant::Tenant;
 use ringhold_cluster::failpoint;
@@ -156,8 +156,8 @@ impl Dispatcher {
             adoptions: Adoptions::default(),
             memory: ActorMemory::new(&link, registry.clone()),
             registry: registry.clone(),
-            has_large_replies: registry.types().iter().any(|of| of.reply_bytes > PLAIN_BYTES_MAX),
-            long_asks: LongAsks::default(),
+            has_large_replies: registry.types().iter().any(|of| of.replies.is_used()),
+            long_asks: LongAsks::new(&registry),
             shards,
             poison: Poison::default(),
             has_host: false,
@@ -433,6 +433,7 @@ impl Dispatcher {
     /// Accepts the answer to an ask that was admitted here, from whichever device. The answer for the client is
     /// returned among the letters.
     fn take_answer(&mut self, header: &Header, payload: &[u8], letters: &mut Vec<Undelivered>) {
+        self.long_asks.note_answer(payload);
         // The ask's record is moving to another device, so the answer must follow it.
         if self.moving.as_ref().is_some_and(|moving| moving.has_left(header.to().key)) {
             return self.queues.block(header, payload);

@@ -31,10 +31,10 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use ringhold_actor::former::Version;
-use ringhold_actor::message::PLAIN_BYTES_MAX;
 use ringhold_actor::message::{Header, Reason, split_first};
+use ringhold_actor::message::{PLAIN_BYTES_MAX, VALUE_BYTES_MAX};
 use ringhold_actor::registry::Registry;
-use ringhold_actor::schema::Type;
+use ringhold_actor::schema::{Field, Type};
 use ringhold_cluster::peers::lane::Growth;
 use ringhold_cluster::peers::lane::{Envelope, HOPS_MAX, Inbound, LANE_BYTES_MAX, Numbered, Outbound};
 use ringhold_cluster::state::{Member, NodeNumber, State};
@@ -100,12 +100,24 @@ struct IncomingLane {
     tell: Mutex<Arc<Notify>>,
 }
 
+/// Bounds what one packed byte can become in this layout. Each item of a collection takes at least one.
+fn bytes_for_each(of: &Type) -> usize {
+    let field = |field: &Field| bytes_for_each(&field.ty) + field.default.as_ref().map_or(0, |bytes| bytes.len());
+    let parts = match of {
+        Type::Array(item, length) => bytes_for_each(item) * (*length).max(1) as usize,
+        Type::Enum(of) => of.variants.iter().map(|of| of.fields.iter().map(field).sum()).max().unwrap_or(0),
+        _ => of.fields().iter().map(field).sum(),
+    };
+    of.size() + parts
+}
+
 impl Lanes {
     pub(crate) fn new(registry: &Registry) -> Lanes {
         // A packed value may be much smaller than its layout.
         let more = |then: &Type, now: &Type| {
-            let least = if now.size() > PLAIN_BYTES_MAX { 0 } else { now.size() };
-            if then == now { 0 } else { then.size().saturating_sub(least) }
+            let least = if now.size() > PLAIN_BYTES_MAX || now.grows() { 0 } else { now.size() };
+            let most = if then.grows() { VALUE_BYTES_MAX } else { then.size() };
+            if then == now { 0 } else { most.saturating_sub(least) }
         };
         let mut growth = Growth { usual_bytes: LABEL_BYTES.next_multiple_of(8), of_types: Vec::new() };
         for now in registry.types() {
@@ -115,7 +127,10 @@ impl Lanes {
             };
             match now.formers.iter().map(of).max().unwrap_or(0) {
                 bytes @ ..=USUAL_GROWTH_MAX => growth.usual_bytes = growth.usual_bytes.max(bytes),
-                bytes => growth.of_types.push((now.type_id, bytes)),
+                bytes => {
+                    let layouts = now.formers.iter().flat_map(|then| [&then.schema.message, &then.schema.reply]);
+                    growth.of_types.push((now.type_id, bytes, layouts.map(bytes_for_each).max().unwrap_or(0)));
+                }
             }
         }
         Lanes { growth, ..Lanes::default() }

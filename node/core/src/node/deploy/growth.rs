@@ -46,7 +46,7 @@ pub(super) fn sample(
         if let Record::Actor { id, state, .. } = record
             && let Some(of) = changing.iter().find(|of| of.type_id.is_type_of(id.type_id))
             && let sample = samples.entry(of.schema.name.clone()).or_default()
-            && sample.actors * (of.state_bytes as u64) < SAMPLE_BYTES
+            && sample.bytes.max(sample.actors * of.state_bytes as u64) < SAMPLE_BYTES
             && let Some(Ok(plain)) = conversion.version(id.type_id).map(|old| old.stored_state(state))
         {
             sample.actors += 1;
@@ -59,8 +59,6 @@ pub(super) fn sample(
 /// The actors that a node has now.
 pub(super) struct Running<'a> {
     pub types: &'a [ActorType],
-    /// The memory of each type.
-    pub bytes: &'a [u64],
     /// Whether a device is a ring kernel. Every actor then counts with its whole layout.
     pub is_unpacked: bool,
 }
@@ -73,8 +71,8 @@ pub(super) fn check(
     limit_bytes: u64,
 ) -> Result<(), Failed> {
     let (mut before, mut after) = (0, 0);
-    for (of, bytes) in running.types.iter().zip(running.bytes) {
-        before += if running.is_unpacked { of.actors * of.schema.state.size() as u64 } else { *bytes };
+    for of in running.types {
+        before += if running.is_unpacked { of.actors * of.schema.state.size() as u64 } else { of.memory_bytes };
         let Some(next) = next.by_name(&of.schema.name) else { continue };
         after += match next.packing.initial() {
             _ if running.is_unpacked => of.actors * next.state_bytes as u64,
@@ -84,7 +82,7 @@ pub(super) fn check(
                 let added =
                     initial.len().saturating_sub(Packing::of(&of.schema.state).initial().map_or(0, <[u8]>::len));
                 let mean = samples.get(&of.schema.name).and_then(|sample| sample.bytes.checked_div(sample.actors));
-                (bytes + of.actors * added as u64).max(of.actors * mean.unwrap_or(0))
+                (of.memory_bytes + of.actors * added as u64).max(of.actors * mean.unwrap_or(0))
             }
         };
     }

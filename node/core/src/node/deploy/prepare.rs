@@ -31,7 +31,7 @@ use crate::node::join::node_types;
 use crate::node::types::{by_type, check_actor_types, check_device_types};
 use crate::node::{Storage, factory};
 use crate::runtime::memory;
-use crate::telemetry::snapshot::{actor_types, type_bytes};
+use crate::telemetry::snapshot::actor_types;
 
 /// How long the check of stored types waits for new checkpoints.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -130,8 +130,8 @@ impl Preparer {
             let limit_bytes = config.limits.memory_bytes.unwrap_or_else(memory::total_bytes);
             let is_ring_kernel =
                 |device: &Arc<Device>| device.dispatcher.lock().link().segment().shape().is_ring_kernel();
-            let (bytes, is_unpacked) = (&type_bytes(&router), router.routes.present().any(is_ring_kernel));
-            growth::check(&Running { types: &running, bytes, is_unpacked }, &registry, &samples, limit_bytes)?;
+            let is_unpacked = router.routes.present().any(is_ring_kernel);
+            growth::check(&Running { types: &running, is_unpacked }, &registry, &samples, limit_bytes)?;
         }
         for of in running.into_iter().filter(|of| of.actors > 0) {
             // A device may not have made a checkpoint in its present layouts yet.

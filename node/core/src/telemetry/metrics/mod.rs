@@ -31,7 +31,7 @@ use super::health::report::Report;
 use crate::device::{DeviceFigures, START_REASONS};
 use crate::messaging::Router;
 use crate::messaging::observed::TimeCounts;
-use crate::telemetry::snapshot::{type_bytes, type_figures};
+use crate::telemetry::snapshot::type_figures;
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
@@ -61,7 +61,6 @@ pub struct Snapshot {
 pub struct TypeSnapshot {
     pub about: ActorType,
     pub busy_ns: u64,
-    pub memory_bytes: u64,
 }
 
 /// The metrics of the node's cluster membership.
@@ -135,10 +134,8 @@ pub fn read(router: &Router, status: Status, health: Report) -> Snapshot {
             failing: balancing.failed.len(),
         }),
     };
-    let types = type_figures(router)
-        .into_iter()
-        .zip(type_bytes(router))
-        .map(|((about, figures), memory_bytes)| TypeSnapshot { busy_ns: figures.busy_ns, memory_bytes, about });
+    let types =
+        type_figures(router).into_iter().map(|(about, figures)| TypeSnapshot { busy_ns: figures.busy_ns, about });
     // Export zeros too, because a series that starts at 1 does not show its first increase.
     let mut unhandled: BTreeMap<Reason, u64> = Reason::ALL.iter().map(|reason| (*reason, 0)).collect();
     let mut starts: BTreeMap<&str, u64> = START_REASONS.iter().map(|reason| (*reason, 0)).collect();
@@ -457,7 +454,7 @@ const GPU: &[Metric<DeviceFigures>] = &[
 
 const TYPE: &[Metric<TypeSnapshot>] = &[
     gauge("type_actors", None, "Actors of the type", |t| count(t.about.actors)),
-    gauge("type_memory", Some(Unit::Bytes), "Memory that actors of the type take", |t| count(t.memory_bytes)),
+    gauge("type_memory", Some(Unit::Bytes), "Memory that actors of the type take", |t| count(t.about.memory_bytes)),
     counter("type_messages_handled", "Messages that actors of the type have handled", |t| count(t.about.handled)),
     counter("type_message_faults", "Messages whose handler failed, by actor type", |t| count(t.about.faults)),
     seconds("type_busy", "Time that handlers of the type took, estimated from those that were timed", |t| {

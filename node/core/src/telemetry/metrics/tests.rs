@@ -37,7 +37,7 @@ pub fn full(devices: usize, types: usize) -> Snapshot {
     let actor = |number: usize| {
         let mut about = counter_type();
         (about.schema.name, about.handled) = (format!("type{number}"), 3);
-        TypeSnapshot { about, busy_ns: 1_500_000_000, memory_bytes: 9 }
+        TypeSnapshot { about: ActorType { memory_bytes: 9, ..about }, busy_ns: 1_500_000_000 }
     };
     let lag = |number: usize| events::Lag {
         names: ["default".into(), "plane".into(), format!("\"pager\\{number}")],
@@ -73,7 +73,7 @@ fn counter_type() -> ActorType {
     registry.register::<crate::shipped::counter::Actor>().unwrap();
     let t = &registry.types()[0];
     let (type_id, layout_hash, schema) = (t.type_id, t.layout_hash, t.schema.clone());
-    ActorType { type_id, layout_hash, schema, is_python: false, actors: 0, handled: 0, faults: 0 }
+    ActorType { type_id, layout_hash, schema, is_python: false, memory_bytes: 0, actors: 0, handled: 0, faults: 0 }
 }
 
 fn lines(text: &str) -> Vec<&str> {

@@ -1,6 +1,7 @@
 //! Plans an edit against a checkpoint, and writes the resulting amendment.
 
 use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 
 use ringhold_actor::asker;
 use ringhold_actor::hlc::Hlc;
@@ -38,13 +39,14 @@ pub(crate) enum EditAction {
 /// The actors to import. Each key occurs once, with a valid state in the current layout.
 pub(crate) struct ImportedActors {
     existing: Existing,
-    state_bytes: usize,
     /// The schema of the actors, for the text of their keys.
     schema: Schema,
     packing: Packing,
-    /// The key and the counts of handled messages and of faults, in the order of `states`.
+    /// The key and the counts of handled messages and of faults.
     heads: Vec<(Key, u64, u32)>,
+    /// The states as they are to be stored, and the place of each head's state in them.
     states: Vec<u8>,
+    ranges: Vec<Range<usize>>,
     places: HashMap<Key, usize>,
     /// The number of rows whose key repeats an earlier row's key.
     repeated: u64,
@@ -66,11 +68,11 @@ impl ImportedActors {
         let (heads, states, places) = Default::default();
         ImportedActors {
             existing,
-            state_bytes: schema.state.size(),
             schema: schema.clone(),
             packing: Packing::of(&schema.state),
             heads,
             states,
+            ranges: Vec::new(),
             places,
             repeated: 0,
             timers: None,
@@ -82,20 +84,30 @@ impl ImportedActors {
     /// # Errors
     /// If an earlier row has another key with the same hash.
     pub fn push(&mut self, Row { key, handled, faults, state }: Row<'_>) -> Result<(), String> {
-        assert_eq!(state.len(), self.state_bytes, "the caller has checked the state");
         let place = *self.places.entry(key).or_insert(self.heads.len());
         if place == self.heads.len() {
             self.heads.push((key, handled, faults));
-            self.states.extend_from_slice(state);
+            let range = self.append(state);
+            self.ranges.push(range);
             return Ok(());
         }
         self.check_same_key(key, place, handled, state)?;
         self.repeated += 1;
         if self.existing == Existing::Replace {
             self.heads[place] = (key, handled, faults);
-            self.states[place * self.state_bytes..][..self.state_bytes].copy_from_slice(state);
+            self.ranges[place] = self.append(state);
         }
         Ok(())
+    }
+
+    fn append(&mut self, state: &[u8]) -> Range<usize> {
+        let start = self.states.len();
+        if self.packing.is_used() {
+            self.packing.pack(state, &mut self.states)
+        } else {
+            self.states.extend_from_slice(state)
+        }
+        start..self.states.len()
     }
 
     /// Checks that the row at `place` has the same key as another actor with the same 64 bits, which has this count and this state.
@@ -110,7 +122,8 @@ impl ImportedActors {
         if self.schema.state.key_at(self.schema.key_type()).is_none() {
             return Ok(());
         }
-        let row = &self.states[place * self.state_bytes..][..self.state_bytes];
+        let mut plain = Vec::new();
+        let row = self.packing.plain(self.stored(place), &mut plain).map_err(|why| why.to_string())?;
         let [row, other] = [row, other].map(|state| self.schema.key_in_state(key, state));
         if row.text().is_some() && other.text().is_some() && row != other {
             let name = &self.schema.name;
@@ -122,8 +135,9 @@ impl ImportedActors {
     }
 
     /// Returns the state at `place` as it is to be stored.
-    fn stored<'a>(&'a self, place: usize, buffer: &'a mut Vec<u8>) -> Stored<'a> {
-        self.packing.stored(Stored::Plain(&self.states[place * self.state_bytes..][..self.state_bytes]), buffer)
+    fn stored(&self, place: usize) -> Stored<'_> {
+        let state = &self.states[self.ranges[place].clone()];
+        if self.packing.is_used() { Stored::Packed(state) } else { Stored::Plain(state) }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -211,7 +225,6 @@ impl Edit {
         let mut dropped = Vec::new();
         let mut messages = 0;
         let mut plain = Vec::new();
-        let mut packed = Vec::new();
         let ends_found = !matches!(&self.action, EditAction::Import(actors) if actors.existing == Existing::Keep);
         store.visit::<EditError>(device, base, |part, record, bytes| {
             // Actors are visited before all other records.
@@ -257,7 +270,7 @@ impl Edit {
                             actors.check_same_key(id.key, place, handled, state).map_err(EditError::KeyCollision)?;
                             exists[place] = true;
                             if ends_found {
-                                room.replace(stored, actors.stored(place, &mut packed));
+                                room.replace(stored, actors.stored(place));
                             }
                             if let form @ (Form::Number | Form::Name) = Form::split(handled).1
                                 && actors.schema.key_type() == KeyType::Untyped
@@ -307,7 +320,7 @@ impl Edit {
                     let is_new = !exists;
                     if is_new {
                         plan.edited.created += 1;
-                        room.create(key, actors.stored(place, &mut packed));
+                        room.create(key, actors.stored(place));
                     }
                     if is_new || ends_found {
                         plan.changed.push(key);
@@ -339,7 +352,6 @@ impl Edit {
         let about = store.about(&*store.manifest(device, plan.base)?)?;
         let (mut draft, mut records) = (store.begin(device, epoch, Some(plan.base))?, Vec::new());
         let mut place = 0;
-        let mut packed = Vec::new();
         for key in &plan.changed {
             let id = ActorId::new(self.type_id, *key);
             match &self.action {
@@ -350,7 +362,7 @@ impl Edit {
                         heads[place..].iter().position(|head| head.0 == *key).expect("the plan keeps the rows' order");
                     let (_, handled, faults) = heads[place];
                     let handled = plan.forms.get(key).map_or(handled, |form| form.join(handled));
-                    checkpoint::push_stored(&mut records, id, handled, faults, actors.stored(place, &mut packed));
+                    checkpoint::push_stored(&mut records, id, handled, faults, actors.stored(place));
                 }
             }
             if records.len() >= CHUNK_BYTES {
