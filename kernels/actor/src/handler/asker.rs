@@ -116,8 +116,9 @@ pub(crate) fn settle(header: &Header, mut had: Vec<ActorId>, mut kept: Vec<Actor
     if outbox.done.any(RunFlags::STOPPED) {
         kept.clear();
     }
-    for asker in had {
-        if !kept.contains(&asker) && !outbox.served.contains(&asker) {
+    if !kept.starts_with(&had) {
+        let mut settled: foldhash::HashSet<ActorId> = kept.into_iter().chain(outbox.served.drain(..)).collect();
+        for asker in had.into_iter().filter(|asker| settled.insert(*asker)) {
             outbox.serve_error(header.to(), asker, Reason::NoReply);
         }
     }

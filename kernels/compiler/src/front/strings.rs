@@ -7,7 +7,7 @@ use syn::{Expr, ExprBinary, ExprCall, ExprLit, ExprMethodCall, Lit};
 use super::advice::under_parentheses;
 use super::body::{Checker, Hint};
 use super::errors::At;
-use super::infer::Type;
+use super::infer::{Kind, Type};
 use super::inline::{Expansion, zero};
 use super::operators::{is_comparison, operator_span};
 use super::texts::length_of;
@@ -31,6 +31,9 @@ impl Checker<'_, '_> {
             _ => None,
         };
         let text = self.operand_of_operator(e, hint.as_ref().map_or(Hint::None, Hint::Is));
+        if matches!(self.vars.kind(&text.ty), Kind::Unknown) {
+            self.vars.unify(&text.ty, &Type::Builtin(BuiltinType::String, Vec::new()));
+        }
         match self.vars.shallow(&text.ty) {
             Type::Builtin(BuiltinType::Text(_) | BuiltinType::Uuid | BuiltinType::String, _) | Type::Error => text,
             ty => {

@@ -138,6 +138,24 @@ fn a_program_may_have_its_own_types_with_these_names() {
     assert_eq!(shop.state_json(1), json!({"own": {"n": 1}, "dict": "Empty", "text": ""}));
 }
 
+#[test]
+fn a_string_that_is_passed_along_grows_in_place() {
+    let block = r#"
+        let all = (0..200_000).fold(String::new(), |mut all, _| { all.push_str("word "); all });
+        let mut a = String::from("x");
+        let mut b = a;
+        b.push_str("y");
+        let (mut c, mut d) = (b, b.substring(1, 2));
+        c.push_str("1");
+        b.push_str("2");
+        d.push_str("3");
+        a.push_str("4");
+        let words = List::from([a, b, c, d]);
+        (all.len() as u32, words, words.iter().max().unwrap_or(a), words.iter().min_by_key(|word| **word).copied().unwrap_or(b))"#;
+    let expected = json!([1_000_000, ["x4", "xy2", "xy1", "y3"], "y3", "x4"]);
+    assert_eq!(evaluate("(u32, List<String>, String, String)", block), Ok(expected));
+}
+
 const RELAY: &str = r#"
 #[ringhold::actor]
 pub mod relay {

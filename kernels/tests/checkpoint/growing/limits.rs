@@ -10,7 +10,7 @@ const SOURCE: &str = "
 #[ringhold::actor]
 pub mod pile {
     pub struct State { pub all: List<u64> }
-    pub enum Message { Add { count: u64 }, Keep { count: u64 }, Read, Hoard, Stop }
+    pub enum Message { Add { count: u64 }, Keep { count: u64 }, Read, Hoard, Flood, Stop }
     pub enum Reply { Has { count: u64 }, All { all: List<u64> } }
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
@@ -25,6 +25,7 @@ pub mod pile {
                 state.all.push(0);
                 for _ in 0..1_000_000 { copies.push(state.all); }
             }
+            Message::Flood => for _ in 0..1_000_000 { ctx.emit(Reply::All { all: state.all }); },
             Message::Stop => ctx.stop(),
         }
         ctx.reply(Reply::Has { count: state.all.len() as u64 });
@@ -53,6 +54,13 @@ fn each_limit_is_a_fault_that_changes_nothing() {
         assert_eq!(shop.ask_json(2, &json!(message)).unwrap_err(), Reason::FaultTooLarge, "{message}");
         assert_eq!(add(&mut shop, 2, 0), Ok(124_998), "{message}");
     }
+}
+
+#[test]
+fn the_output_of_one_message_counts_with_its_size() {
+    let mut shop = start(SOURCE);
+    add(&mut shop, 1, 300).unwrap();
+    assert_eq!(shop.ask_json(1, &json!("Flood")), Err(Reason::FaultAssertion));
 }
 
 #[test]

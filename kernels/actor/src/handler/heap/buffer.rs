@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::ptr::with_exposed_provenance_mut;
 use std::slice::from_raw_parts;
 
-use super::{Excess, Heap, keyed};
+use super::{ALIGN, Excess, Heap, keyed};
 use crate::handler::journal::Journal;
 use crate::schema::growing::{Handle, Widths};
 use crate::schema::packed::plan::{Contents, Growing, Items, Step, slots};
@@ -216,10 +216,7 @@ impl Heap {
         // SAFETY: the caller's. No other text has the bytes behind this one's end.
         unsafe {
             if len > buffer.room {
-                let room = len.max(2 * buffer.len).max(TEXT_ROOM_MIN);
-                let new = Buffer { at: self.allocate(room)?, room, ..buffer };
-                buffer.move_to(0..buffer.len, new, 0);
-                buffer = new;
+                buffer = self.with_room_for_text(buffer, len)?;
             }
             buffer.at.add(buffer.len).copy_from_nonoverlapping(more.as_ptr(), more.len());
         }
@@ -227,6 +224,28 @@ impl Heap {
         journal.save(text);
         *text = Buffer { len, ..buffer }.handle();
         Ok(())
+    }
+
+    /// Returns a text with room for `len` bytes. A copy gets no spare room, but grows in place while nothing follows it. So passing a
+    /// text through a function that appends to it does not move its bytes each time.
+    unsafe fn with_room_for_text(&mut self, text: Buffer, len: usize) -> Result<Buffer, Excess> {
+        let start = text.at.addr();
+        let is_last =
+            text.len > 0 && start + text.len == self.text_end && self.text_end.next_multiple_of(ALIGN) == self.top;
+        if is_last && self.top > self.start && start + len <= self.end {
+            self.allocate((start + len).saturating_sub(self.top))?;
+            self.text_end = start + len;
+            return Ok(Buffer { room: len, ..text });
+        }
+        let is_copy = text.room == 0 && text.len > 0;
+        let room = if is_copy { len } else { len.max(2 * text.len).max(TEXT_ROOM_MIN) };
+        let new = Buffer { at: self.allocate(room)?, room, ..text };
+        // SAFETY: the caller's, and the new buffer has room.
+        unsafe { text.move_to(0..text.len, new, 0) };
+        if is_copy {
+            self.text_end = new.at.addr() + len;
+        }
+        Ok(new)
     }
 }
 

@@ -116,6 +116,8 @@ pub struct Heap {
     used: usize,
     /// An upper bound of how much the run has added to the tail of the state.
     grown: usize,
+    /// The exact end of the last text that got no spare room, or zero. No value has the bytes behind it.
+    text_end: usize,
     chunks: Vec<Arena>,
     /// The arena for the states that rest packed.
     scratch: Arena,
@@ -139,6 +141,7 @@ impl Heap {
         self.end = address + arena.bytes();
         self.used = 0;
         self.grown = 0;
+        self.text_end = 0;
         self.chunks.clear();
     }
 
@@ -205,6 +208,7 @@ impl Heap {
     fn release(&mut self, used: usize) {
         self.top -= (self.used - used).min(self.top - self.start);
         self.used = used;
+        self.text_end = 0;
     }
 
     /// Returns the running message, if its layout grows.

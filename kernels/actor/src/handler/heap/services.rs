@@ -10,7 +10,7 @@ use super::buffer::{self, Buffer};
 use super::{Excess, Heap, Plan, keyed};
 use crate::handler::journal::Journal;
 use crate::id::{TypeId, unpadded};
-use crate::message::{Header, VALUE_BYTES_MAX};
+use crate::message::{Header, PLAIN_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::outbox::Outbox;
 use crate::registry::{ActorType, Run, RunResult};
 use crate::schema::growing::Handle;
@@ -56,6 +56,10 @@ impl Outbox {
         // SAFETY: the caller's.
         if unsafe { codec.pack_from_heap(value, &mut packed) }.is_err() || packed.len() > VALUE_BYTES_MAX {
             return RunResult::excess(Excess::Output);
+        }
+        // A longer one is charged like any other.
+        if packed.len() <= PLAIN_BYTES_MAX {
+            self.charge(packed.len());
         }
         deliver(self, &packed);
         self.heap.packed = packed;

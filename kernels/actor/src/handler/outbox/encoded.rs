@@ -101,7 +101,7 @@ impl Outbox {
     }
 
     /// Counts a packed payload against the running handler's [limit](Outbox::has_room).
-    fn charge(&mut self, bytes: usize) {
+    pub(crate) fn charge(&mut self, bytes: usize) {
         self.hlc.0 += bytes as u64 * self.outputs_max / OUTPUT_BYTES_MAX as u64;
     }
 
