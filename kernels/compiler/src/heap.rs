@@ -3,8 +3,8 @@
 //! Values are copied as in the rest of the language, but the bytes of a growing value are only a handle. So reading a place must also
 //! copy the buffers, unless nobody can tell the difference:
 //!
-//! - The value is used at once, as by `ctx.reply`, or a local gives it up as the result of its block.
-//! - The value goes to a local that never changes, and its source cannot change either. Such a local is an *alias*.
+//! - The value is used at once, as by `ctx.reply`, or a local gives it up: as the result of its block, or for its own next value.
+//! - The value goes to a local that never changes, and its source cannot change while that local exists. Such a local is an *alias*.
 //!
 //! The bytes of a text never change, so a local that holds only texts can be an alias of any place. The runtime's part is in
 //! `kernels/actor/src/handler/heap/`.
@@ -13,7 +13,7 @@ use std::collections::{HashMap, HashSet};
 
 use crate::ir::{
     Argument, Arm, Block, Builtin, BuiltinType, Expr, ExprKind, Function, HeapOp, Local, LocalInfo, Module, Pass,
-    Pattern, Place, Statement, Ty,
+    Pattern, Place, Projection, Statement, Ty,
 };
 use crate::layout;
 use crate::walk::{self, Part};
@@ -37,6 +37,8 @@ impl Plan {
             written: Vec::new(),
             allocates: Vec::new(),
             aliases: HashSet::new(),
+            brief_aliases: HashSet::new(),
+            last_reads: HashSet::new(),
         };
         if module.grows_at.is_some() {
             module.functions.iter().for_each(|function| analysis.function(function));
@@ -112,6 +114,10 @@ struct Analysis<'m> {
     /// For each earlier function, whether it may allocate.
     allocates: Vec<bool>,
     aliases: HashSet<Local>,
+    /// The aliases whose sources may change after their blocks.
+    brief_aliases: HashSet<Local>,
+    /// The reads of a local in the value that is assigned to it.
+    last_reads: HashSet<*const Place>,
 }
 
 impl<'m> Analysis<'m> {
@@ -123,6 +129,7 @@ impl<'m> Analysis<'m> {
         });
         self.aliases =
             function.params.iter().map(|param| param.local).filter(|local| !written.contains(local)).collect();
+        self.brief_aliases.clear();
         self.written.push(written);
         self.statements(&function.body);
         function.body.value.iter().for_each(|value| self.result(value));
@@ -172,13 +179,35 @@ impl<'m> Analysis<'m> {
     }
 
     fn is_unchanging(&mut self, place: &Place) -> bool {
-        self.buffers(&place.ty) != Buffers::Collections || !place.deref && !self.is_written(place.root)
+        self.buffers(&place.ty) != Buffers::Collections
+            || !place.deref && !self.is_written(place.root) && !self.brief_aliases.contains(&place.root)
+    }
+
+    /// Returns whether no part of this code can change a place. The borrow check excludes references that were made before it.
+    fn stays_unchanged(&self, place: &Place, code: impl Iterator<Item = Part<'m>>) -> bool {
+        let is_param = self.current().params.iter().any(|param| param.local == place.root);
+        // The target of any other reference can change as soon as that is no longer used.
+        let mut stays = !place.deref || is_param && !self.is_written(place.root);
+        for part in code {
+            part.each(&mut |part| match part {
+                Part::Place(other, is_written) if other.root == place.root && !are_apart(place, other) => {
+                    stays &= !is_written && !self.lends_buffers(&other.ty);
+                }
+                _ => {}
+            });
+        }
+        stays
     }
 
     /// Plans an expression, and returns whether its value may share buffers with a place.
     fn expr(&mut self, expr: &'m Expr, need: Need) -> bool {
         use ExprKind as Kind;
         match &expr.kind {
+            Kind::Place(place) if self.last_reads.contains(&std::ptr::from_ref(place)) => {}
+            Kind::Assign(to, value) if self.grows(&to.ty) => {
+                self.last_reads.extend(last_read(to, value).map(std::ptr::from_ref));
+                self.parts(Part::Expr(expr));
+            }
             Kind::Place(place) => {
                 self.parts(Part::Place(place, false));
                 let shares = need == Need::Brief || need == Need::Lasting && self.is_unchanging(place);
@@ -187,7 +216,7 @@ impl<'m> Analysis<'m> {
                 }
                 return shares && self.grows(&expr.ty);
             }
-            Kind::Builtin(Builtin::Heap(HeapOp::Move), read) => return self.moved(&read[0], need, |_| true),
+            Kind::Builtin(Builtin::Heap(HeapOp::Move), read) => return self.moved(&read[0], need, &|_| true),
             Kind::Builtin(Builtin::Heap(_), arguments) => {
                 if let Ty::Ref(to, _) = &arguments[0].ty {
                     self.plan.add_type(to);
@@ -205,11 +234,7 @@ impl<'m> Analysis<'m> {
                 }
             }
             Kind::BorrowTemporary(value, false) => _ = self.expr(value, Need::Lasting),
-            Kind::Block(block) => return self.block(block, need),
-            Kind::If { condition, then, otherwise } => {
-                self.expr(condition, Need::Brief);
-                return self.block(then, need) | otherwise.as_ref().is_some_and(|otherwise| self.expr(otherwise, need));
-            }
+            Kind::Block(_) | Kind::If { .. } => return self.moved(expr, need, &|_| false),
             Kind::Match { subject, arms } => return self.matching(subject, arms, need),
             Kind::Return(Some(value)) => self.result(value),
             Kind::Call { function, arguments } => self.call(expr, *function, arguments),
@@ -235,30 +260,49 @@ impl<'m> Analysis<'m> {
         for part in whole.parts() {
             match part {
                 Part::Expr(expr) => _ = self.expr(expr, Need::Owned),
-                Part::Block(block) => _ = self.block(block, Need::Owned),
+                Part::Block(block) => _ = self.block(block, Need::Owned, &|_| false),
                 Part::Place(..) => self.parts(part),
             }
         }
     }
 
     /// Plans a value that needs no copy if it is a place that owns its buffers, and that `is_last_use` accepts.
-    fn moved(&mut self, value: &'m Expr, need: Need, is_last_use: impl Fn(&Place) -> bool) -> bool {
+    fn moved(&mut self, value: &'m Expr, need: Need, is_last_use: &dyn Fn(&Place) -> bool) -> bool {
         match &value.kind {
             ExprKind::Place(place) if is_last_use(place) && (place.deref || !self.aliases.contains(&place.root)) => {
                 self.parts(Part::Place(place, false));
                 false
+            }
+            ExprKind::Block(block) => self.block(block, need, is_last_use),
+            ExprKind::If { condition, then, otherwise } => {
+                self.expr(condition, Need::Brief);
+                self.block(then, need, is_last_use)
+                    | otherwise.as_ref().is_some_and(|value| self.moved(value, need, is_last_use))
             }
             _ => self.expr(value, need),
         }
     }
 
     fn result(&mut self, value: &'m Expr) {
-        self.moved(value, Need::Owned, |place| !place.deref);
+        self.moved(value, Need::Owned, &|place| !place.deref);
     }
 
     fn statements(&mut self, block: &'m Block) {
-        for statement in &block.statements {
+        for (index, statement) in block.statements.iter().enumerate() {
+            let later = block.statements[index + 1..].iter().filter_map(|statement| match statement {
+                Statement::Let { value, .. } => value.as_ref(),
+                Statement::Expr(expr) => Some(expr),
+            });
             match statement {
+                Statement::Let { local, value: Some(Expr { kind: ExprKind::Place(place), .. }) }
+                    if !self.is_written(*local)
+                        && !self.is_unchanging(place)
+                        && self.stays_unchanged(place, later.chain(block.value.as_deref()).map(Part::Expr)) =>
+                {
+                    self.parts(Part::Place(place, false));
+                    self.aliases.insert(*local);
+                    self.brief_aliases.insert(*local);
+                }
                 Statement::Let { local, value: Some(value) } => {
                     if self.expr(value, if self.is_written(*local) { Need::Owned } else { Need::Lasting }) {
                         self.aliases.insert(*local);
@@ -270,10 +314,11 @@ impl<'m> Analysis<'m> {
         }
     }
 
-    fn block(&mut self, block: &'m Block, need: Need) -> bool {
+    fn block(&mut self, block: &'m Block, need: Need, is_last_use: &dyn Fn(&Place) -> bool) -> bool {
         self.statements(block);
-        let ends_here = |place: &Place| !place.deref && declared(block).any(|local| local == place.root);
-        block.value.as_ref().is_some_and(|value| self.moved(value, need, ends_here))
+        let ends_here =
+            |place: &Place| is_last_use(place) || !place.deref && declared(block).any(|local| local == place.root);
+        block.value.as_ref().is_some_and(|value| self.moved(value, need, &ends_here))
     }
 
     fn call(&mut self, call: &'m Expr, callee: usize, arguments: &'m [Argument]) {
@@ -374,6 +419,29 @@ impl<'m> Analysis<'m> {
         });
         escapes
     }
+}
+
+/// Returns whether two places with one root lie in different fields.
+fn are_apart(a: &Place, b: &Place) -> bool {
+    let differ = |pair: (&Projection, &Projection)| matches!(pair, (Projection::Field { index: a, .. }, Projection::Field { index: b, .. }) if a != b);
+    a.deref == b.deref && a.projections.iter().zip(&b.projections).any(differ)
+}
+
+/// Returns the only use of a local in its next value, if that reads all of it, runs at most once, and is followed by the assignment.
+fn last_read<'a>(to: &Place, value: &'a Expr) -> Option<&'a Place> {
+    let is_whole = |place: &Place| !place.deref && place.projections.is_empty();
+    let mut uses = Vec::new();
+    let mut is_straight = is_whole(to);
+    Part::Expr(value).each(&mut |part| match part {
+        Part::Place(place, _) if place.root == to.root => uses.push(place),
+        Part::Expr(expr) => {
+            use ExprKind::{Break, Continue, For, Loop, While};
+            is_straight &=
+                !matches!(expr.kind, Break { .. } | Continue { .. } | Loop { .. } | While { .. } | For { .. });
+        }
+        _ => {}
+    });
+    Some(*uses.first()?).filter(|place| is_straight && uses.len() == 1 && is_whole(place))
 }
 
 fn operands(expr: &Expr) -> impl Iterator<Item = &Expr> {

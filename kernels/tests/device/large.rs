@@ -153,6 +153,22 @@ fn a_type_whose_messages_are_too_large_is_named() {
         "the messages of actor type `absent` take 4808 bytes, and the limit on a GPU is 3036: make the largest variant smaller, or give \
          the node only CPU devices"
     );
+    registry.register::<huge::Actor>().unwrap();
+    assert_eq!(
+        registry.check_values().unwrap_err().to_string(),
+        "the messages of actor type `huge` take 1000004 bytes, and the limit is 1000000: make the largest variant smaller"
+    );
+}
+
+#[ringhold::actor]
+pub mod huge {
+    pub struct State {}
+
+    pub enum Message {
+        Keep { values: [u32; 250_000] },
+    }
+
+    pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
 }
 
 /// Its messages fill a slot of 128 bytes, until an asker is added.

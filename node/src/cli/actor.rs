@@ -294,15 +294,20 @@ fn type_text(found: &ActorType, version: Option<u32>) -> String {
         KeyType::Untyped => String::new(),
         key => format!("key: {key}\n\n"),
     };
-    let more = if schema.state.grows() { " or more" } else { "" };
-    let mut text =
-        format!("{}{of}: {}\n\n{key}state, {} bytes{more}\n", schema.name, schema.about, schema.state.size());
+    let more = |ty: &Type| if ty.grows() { " or more" } else { "" };
+    let mut text = format!(
+        "{}{of}: {}\n\n{key}state, {} bytes{}\n",
+        schema.name,
+        schema.about,
+        schema.state.size(),
+        more(&schema.state)
+    );
     if let Type::Struct(state) = &schema.state {
         text.push_str(&fields_text(&state.fields));
     }
     for (title, ty) in [("messages", &schema.message), ("replies", &schema.reply)] {
         let Type::Enum(e) = ty else { continue };
-        text.push_str(&format!("\n{title}, {} bytes\n", e.size));
+        text.push_str(&format!("\n{title}, {} bytes{}\n", e.size, more(ty)));
         for variant in &e.variants {
             text.push_str(&format!("  {}\n", variant.name));
             text.extend(fields_text(&variant.fields).lines().map(|line| format!("  {line}\n")));

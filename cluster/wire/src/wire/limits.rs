@@ -10,9 +10,8 @@ pub const REQUEST_BYTES_MAX: usize = 64 << 10;
 pub const OPERATOR_REQUEST_BYTES_MAX: usize = REQUEST_BYTES_MAX + (256 << 10);
 /// The largest hello, in bytes: it lists actor types and unanswered asks.
 pub const HELLO_BYTES_MAX: usize = 256 << 10;
-/// The largest control value that a client reads, in bytes: a page that ends with the largest state of an actor, in columns that
-/// overlap, and with its sort key.
-pub const RESPONSE_BYTES_MAX: usize = 4 * STATE_BYTES_MAX;
+/// The largest control value that a client reads, in bytes: a page that ends with the largest state of an actor.
+pub const RESPONSE_BYTES_MAX: usize = STATE_BYTES_MAX + (4 << 20);
 /// The most streams that a client may have open, besides its lane and its control stream.
 pub const REQUESTS_MAX: u32 = 16;
 /// The most actor types in a client's hello.

@@ -220,21 +220,14 @@ impl Type {
             _ => false,
         }
     }
-
-    /// Describes a growing type with this name and these columns.
-    #[doc(hidden)]
-    pub fn handle(name: String, columns: Vec<(&str, Type)>) -> Type {
-        let columns = columns.into_iter().map(|(name, item)| Field::new(name, 0, Type::Array(Box::new(item), 0)));
-        let words =
-            [Field::new("at", 0, Type::U64), Field::new("len", 8, Type::U32), Field::new("room", 12, Type::U32)];
-        Type::Struct(Struct { name, size: Handle::BYTES as u32, align: 8, fields: columns.chain(words).collect() })
-    }
 }
 
 impl Struct {
     #[inline]
     pub(crate) fn is_handle(&self) -> bool {
-        self.size as usize == Handle::BYTES && self.columns().next().is_some()
+        self.size as usize == Handle::BYTES
+            && self.columns().next().is_some()
+            && self.fields[self.fields.len() - 1].name == "room"
     }
 
     /// Returns the types of the items in a handle's buffer.

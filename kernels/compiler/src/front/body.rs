@@ -477,6 +477,10 @@ impl<'w, 'a> Checker<'w, 'a> {
         }
         let value = match &ty {
             Some(ty) => self.expect(&init.expr, ty),
+            // This ignores the result of `insert` or `push`, which is `()` if the collection grows.
+            None if matches!((pattern, &*init.expr), (Pat::Wild(_), Expr::MethodCall(_))) => {
+                self.expr(&init.expr, Hint::None)
+            }
             None => self.operand_or_reference(&init.expr, Hint::None),
         };
         let ty = ty.unwrap_or_else(|| value.ty.clone());

@@ -163,7 +163,7 @@ impl Checker<'_, '_> {
 fn advice(name: &str) -> String {
     match name {
         "collect" | "unzip" | "partition" => {
-            "heap allocation is not supported: `push` the items into a `Ring` in a `for` loop".into()
+            "this is not supported: `push` the items into a `Ring` or a `List` in a `for` loop".into()
         }
         "min_by" | "max_by" => format!(
             "write `{name}_key(|item| ..)`, with a closure that returns the number to compare, which may be a float"

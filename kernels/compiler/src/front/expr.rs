@@ -104,7 +104,9 @@ impl Checker<'_, '_> {
     pub fn operand_or_reference(&mut self, e: &Expr, hint: Hint) -> Node {
         let mut node = self.expr(e, hint);
         if matches!(self.vars.shallow(&node.ty), Type::Unit | Type::Never) {
-            self.error(e, "expected a value, but this expression has none");
+            let adds = matches!(e, Expr::MethodCall(call) if ["insert", "push", "push_str"].iter().any(|name| call.method == name));
+            let advice = if adds { ": without a capacity, it always succeeds" } else { "" };
+            self.error(e, format!("expected a value, but this expression has none{advice}"));
             node.ty = Type::Error;
         }
         node

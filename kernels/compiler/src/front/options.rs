@@ -65,8 +65,10 @@ fn of_option(name: &str, span: Span) -> Option<(Receiver, MethodArguments, Token
         "copied" | "cloned" => (Value, Nothing, arms!(Some(__value) => Some(__read(__value)), None => None)),
         "as_ref" => (Shared, Nothing, arms!(Some(__value) => Some(__value), None => None)),
         "as_mut" => (Exclusive, Nothing, arms!(Some(__value) => Some(__value), None => None)),
-        "take" => (Exclusive, Nothing, quote_spanned!(span=> { let __had = *__it; *__it = None; __had })),
-        "replace" => (Exclusive, Held, quote_spanned!(span=> { let __had = *__it; *__it = Some(__other); __had })),
+        "take" => (Exclusive, Nothing, quote_spanned!(span=> { let __had = __moved(*__it); *__it = None; __had })),
+        "replace" => {
+            (Exclusive, Held, quote_spanned!(span=> { let __had = __moved(*__it); *__it = Some(__other); __had }))
+        }
         _ => return None,
     })
 }

@@ -270,7 +270,7 @@ impl Checker<'_, '_> {
                 wild()
             }
             _ => {
-                self.error(pattern, "cannot match on text: match on numbers or on an enum");
+                self.error(pattern, "cannot match on text: compare it with `==`, or match on an enum");
                 wild()
             }
         }

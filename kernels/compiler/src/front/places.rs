@@ -258,7 +258,7 @@ impl Checker<'_, '_> {
                     Type::Builtin(BuiltinType::String, _) => ": write `byte(i)`",
                     _ => "",
                 };
-                self.error(&index.expr, format!("only arrays can be indexed, found {found}{advice}"));
+                self.error(&index.expr, format!("only arrays and lists can be indexed, found {found}{advice}"));
                 Type::Error
             }
         };

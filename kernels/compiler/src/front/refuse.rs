@@ -191,9 +191,11 @@ pub fn macro_call(path: &Path, errors: &Errors) {
             "cannot print from a device: use `ctx.log(..)`, reply, or count in a field of `State`"
         }
         "format" | "concat" | "stringify" | "env" | "include_str" => {
-            "cannot build strings in a handler: keep numbers, and format them outside"
+            "cannot format text in a handler: append to it with `push_str`, or keep numbers and format them outside"
         }
-        "vec" => "heap allocation is not supported: write an array such as `[0u32; 16]`",
+        "vec" => {
+            "`vec!` is not supported: write an array such as `[0u32; 16]`, or in a source file `List::from([1, 2])`"
+        }
         _ => "macros are not supported: write a function, or the code itself",
     };
     errors.at(path, format!("`{name}!`: {advice}"));
@@ -300,7 +302,7 @@ pub fn method(name: &str) -> &'static str {
             "`as` truncates values that do not fit, so first compare with the type's `MAX` and `MIN`"
         }
         "to_string" | "as_str" | "chars" | "bytes" | "as_bytes" => {
-            "cannot build strings in a handler: keep numbers, and format them outside"
+            "cannot format text in a handler: append to it with `push_str`, or keep numbers and format them outside"
         }
         "exp2" => "write `2f64.powf(x)`",
         "asin" | "acos" => "write it with `atan2`: the arcsine of `x` is `x.atan2((1.0 - x * x).sqrt())`",

@@ -28,6 +28,7 @@ impl Checker<'_, '_> {
             Expr::Lit(ExprLit { lit: Lit::Str(text), .. }) => {
                 Some(Type::Builtin(BuiltinType::Text(text.value().len().max(1) as u32), Vec::new()))
             }
+            Expr::If(_) | Expr::Match(_) => Some(Type::Builtin(BuiltinType::String, Vec::new())),
             _ => None,
         };
         let text = self.operand_of_operator(e, hint.as_ref().map_or(Hint::None, Hint::Is));

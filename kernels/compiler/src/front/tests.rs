@@ -167,7 +167,7 @@ fn a_module_without_replies_can_say_nothing() {
 #[test]
 fn all_errors_of_a_module_come_at_once() {
     let helpers = quote! {
-        pub struct Text { pub text: String, pub count: usize }
+        pub struct Text { pub text: char, pub count: usize }
         fn one(x: u32) -> i64 { x }
     };
     let Err(errors) = module(helpers, quote! { state.total = 1u8; state.nothing = 2; todo!("no"); }) else {

@@ -182,7 +182,7 @@ impl World<'_> {
             BuiltinType::Dict => "a dict's key",
             _ => "a set's item",
         };
-        let keys = "an integer, a `bool`, a `Text`, a time, an enum without fields, a tuple or struct of such values, or an `ActorId`";
+        let keys = "an integer, a `bool`, a text, a time, an enum without fields, a tuple or struct of such values, or an `ActorId`";
         self.errors.at(written, format!("{what} must be {keys}: encode it as one number"));
         false
     }

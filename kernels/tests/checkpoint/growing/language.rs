@@ -58,6 +58,15 @@ fn an_assignment_copies_the_value() {
              for n in 0..40u8 { let made = pushed(List::from([n])); if n == 3 { kept = made; } last = pushed(made); } (kept, last)",
             json!([[3, 9], [39, 9, 9]]),
         ),
+        ("let mut a = List::from([1u8]); let b = { let c = a; c }; a[0] = 2; (a, b)", json!([[2], [1]])),
+        ("let mut a = List::from([1u8]); let b = { let c = a; let d = c; (d, 0u8) }; a[0] = 2; (a, b.0)", json!([[2], [1]])),
+        ("let mut a = List::from([1u8]); let r = &a; let b = *r; a[0] = 2; (a, b)", json!([[2], [1]])),
+        ("let mut a = List::from([1u8, 2]); for n in a { a[1] = 5; a.push(n); } (a, a)", json!([[1, 5, 1, 2], [1, 5, 1, 2]])),
+        ("let mut a = List::from([1u8]); let b = a; a = pushed(a); a[0] = 2; (a, b)", json!([[2, 9], [1]])),
+        (
+            "let mut a = List::from([1u8]); loop { a = { let mut b = a; b[0] = 2; if b[0] == 2 { break; } b }; } (a, a)",
+            json!([[1], [1]]),
+        ),
     ] {
         assert_eq!(evaluate("(List<u8>, List<u8>)", block), Ok(expected), "{block}");
     }
@@ -67,7 +76,7 @@ fn an_assignment_copies_the_value() {
 fn strings_share_no_changes() {
     let block = r#"
         let mut a = String::from("ab");
-        a.push_str("c");
+        let _ = a.push_str(if a.is_empty() { "?" } else { "c" });
         let mut b = a;
         a.push_str("d");
         b.push_str("e");
@@ -109,6 +118,23 @@ fn a_loop_frees_what_its_iterations_drop() {
     let block = "let mut big: List<u8> = List::new(); for _ in 0..100_000 { big.push(1); }
                  let mut sum = 0u64; for _ in 0..4_000 { sum += pushed(big).len() as u64; } sum";
     assert_eq!(evaluate("u64", block), Ok(json!(400_004_000)));
+}
+
+#[test]
+fn usual_loops_copy_no_list() {
+    for body in [
+        "for x in big { if x == 0 { out.push(x); } break; }",
+        "big = pushed(big);",
+        "if let Some(list) = some.as_mut() { list.push(1); }",
+    ] {
+        let block = format!(
+            "let mut big = (0..100_000).fold(List::from([0u8]), |mut all, _| {{ all.push(1); all }});
+             let (mut some, mut out) = (Some(big), List::from([0u8]));
+             for _ in 0..5_000 {{ {body} }}
+             big.len() as u32 + out.len() as u32 + some.map_or(0, |list| list.len() as u32)"
+        );
+        assert_eq!(evaluate("u32", &block), Ok(json!(205_003)), "{body}");
+    }
 }
 
 #[test]

@@ -48,7 +48,10 @@ pub mod store {
             Op::Forget { n } => { state.seen.remove(&(n as u32)); }
             Op::Log { key } => state.log.push_str(key),
             Op::Save => state.saved = Some(state.items),
-            Op::Restore => if let Some(saved) = state.saved { state.items = saved; },
+            Op::Restore => if let Some(mut saved) = state.saved.take() {
+                for item in saved.values_mut() { item.marks[0] += 1; }
+                state.items = saved;
+            },
             Op::Clear => {
                 state.items.clear();
                 state.seen.clear();
@@ -181,7 +184,10 @@ impl Model {
                 return json!("Clear");
             }
             _ => {
-                self.items = self.saved.clone().unwrap_or_else(|| self.items.clone());
+                if let Some(saved) = self.saved.take() {
+                    self.items = saved;
+                    self.items.iter_mut().for_each(|(.., marks)| marks[0] += 1);
+                }
                 return json!("Restore");
             }
         };

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use ringhold_storage::checkpoints::Scan;
 use ringhold_table::Order;
-use ringhold_wire::wire::Code;
 use ringhold_wire::wire::table::{Page, Part};
+use ringhold_wire::wire::{Code, RESPONSE_BYTES_MAX};
 
 use super::reader::{NoPage, PAGE_BYTES, Pages, chunks_of_page};
 use super::selector::Selector;
@@ -135,6 +135,13 @@ impl Pages for TableReader {
         let has_more =
             if self.sorting.is_some() { self.fill_sorted(&mut rows) } else { self.fill_unsorted(&mut rows) }?;
         self.selector.check()?;
+        if rows.len() > RESPONSE_BYTES_MAX - PAGE_BYTES {
+            let why = format!(
+                "a row with its sort key exceeds {} MiB: select fewer columns, or sort by another field",
+                (RESPONSE_BYTES_MAX >> 20) - 1
+            );
+            return Err(NoPage::refused(Code::InvalidRequest, why));
+        }
         page.matched = self.matched;
         page.parts.extend((!rows.is_empty()).then_some(Part::Rows(rows)));
         Ok(has_more)

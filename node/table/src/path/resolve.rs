@@ -2,7 +2,7 @@
 
 use ringhold_actor::id::KeyType;
 use ringhold_actor::json::{self, TypeNames};
-use ringhold_actor::schema::growing::string_at;
+use ringhold_actor::schema::growing::{Handle, string_at};
 use ringhold_actor::schema::{Collection, Enum, Field, Shape, Struct, Type};
 use ringhold_actor::suggest;
 use serde_json::Value;
@@ -92,6 +92,10 @@ impl Path {
                     }
                     self.place.offset += layout.len_at;
                     self.kind = Kind::Length { capacity: layout.capacity as u32 };
+                }
+                Some(Shape::String) if name == "len" => {
+                    self.place.offset += Handle::LEN_AT;
+                    self.kind = Kind::Length { capacity: u32::MAX };
                 }
                 Some(Shape::Tuple(items)) => self.enter_field(items, name)?,
                 Some(Shape::Struct(of)) => self.enter_field(&of.fields, name)?,

@@ -77,7 +77,10 @@ fn states_outgrow_their_former_capacities_and_survive_every_copy() {
     };
     assert_eq!([names(&["--sort", "topic"]), names(&["--sort", "topic desc, posts[1]"])], ["cba", "abc"]);
     assert_eq!(names(&["--where", "counts['a long name'] = 1 or posts[-2] = 'x,y'", "--sort", "_name"]), "ac");
-    let columns = list(&node, &["--where", "topic = ''", "--columns", "posts, posts.len, posts[0], posts[2], counts"]);
+    let columns = list(
+        &node,
+        &["--where", "topic = '' and topic.len = 0", "--columns", "posts, posts.len, posts[0], posts[2], counts"],
+    );
     let expected =
         json!({"posts": ["x,y", ""], "posts.len": 2, "posts[0]": "x,y", "posts[2]": null, "counts": {"": 1, "bob": 1}});
     assert_eq!(columns, [expected]);
