@@ -194,7 +194,7 @@ pub fn macro_call(path: &Path, errors: &Errors) {
             "cannot format text in a handler: append to it with `push_str`, or keep numbers and format them outside"
         }
         "vec" => {
-            "`vec!` is not supported: write an array such as `[0u32; 16]`, or in a source file `List::from([1, 2])`"
+            "this macro is not supported: write an array such as `[0u32; 16]`, or in a source file `List::from([1, 2])`"
         }
         _ => "macros are not supported: write a function, or the code itself",
     };

@@ -100,7 +100,7 @@ fn states_outgrow_their_former_capacities_and_survive_every_copy() {
         ringhold(&node, &[restore, &["--yes"]].concat()).ends(0);
         assert!(list(&node, &["--sort", "_name"]) == all, "{restore:?}");
     }
-    ringhold(&node, &["deploy", &path("fixed.rs")]).ends(4);
+    ringhold(&node, &["deploy", &path("fixed.rs")]).ends(1).says("cannot convert 2 actors");
     assert!(list(&node, &["--sort", "_name"]) == all);
 }
 
