@@ -12,7 +12,9 @@ import ringhold
 SOURCE = """
 #[ringhold::actor(key = Text<12>)]
 pub mod shelf {
-    pub struct State { pub label: String, pub sizes: List<u32>, pub notes: Dict<String, List<String>>, pub tags: Set<String> }
+    pub struct State {
+        pub label: String, pub sizes: List<u32>, pub notes: Dict<String, List<String>>, pub tags: Set<String>
+    }
     pub enum Message {
         Put { label: String, sizes: List<u32>, number: u8 },
         File { notes: Dict<String, List<String>>, tags: Set<String> },

@@ -4,7 +4,7 @@
 //! also holds the unpacked state. If that part runs out, the run continues in chunks that last until [`Heap::end`]. Packing the state
 //! collects the garbage.
 //!
-//! Each collection owns its buffer: the compiler inserts a [copy](Heap::copy) wherever two places could share one. Texts do share
+//! Each collection owns its buffer: the compiler inserts a copy wherever two places could share one. Texts do share
 //! their bytes, which never change. Only one of them owns the room behind those bytes, and may append there.
 //!
 //! Unsafe functions require that each pointer refers to a valid value of the type that the steps describe.

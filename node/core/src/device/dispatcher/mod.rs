@@ -157,7 +157,7 @@ impl Dispatcher {
             memory: ActorMemory::new(&link, registry.clone()),
             registry: registry.clone(),
             has_large_replies: registry.types().iter().any(|of| of.replies.is_used()),
-            long_asks: LongAsks::new(&registry),
+            long_asks: LongAsks::new(registry),
             shards,
             poison: Poison::default(),
             has_host: false,
