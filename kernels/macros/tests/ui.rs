@@ -5,7 +5,9 @@
 #[test]
 #[ignore = "slow"]
 fn what_is_outside_the_subset_is_refused_at_its_token() {
-    trybuild::TestCases::new().compile_fail("tests/ui/fail/*.rs");
+    let cases = trybuild::TestCases::new();
+    cases.compile_fail("tests/ui/fail/*.rs");
+    cases.compile_fail("tests/ui/source_only/*.rs");
 }
 
 #[test]

@@ -25,10 +25,11 @@ pub mod shelf {
         match message {
             Message::Put { label, sizes, number } => {
                 ctx.reply(Reply::Had { label: state.label, sizes: state.sizes, number });
-                (state.label, state.sizes) = (label, sizes);
+                state.label = label;
+                state.sizes = sizes;
                 return ctx.emit(Reply::Had { label, sizes, number });
             }
-            Message::File { notes, tags } => (state.notes, state.tags) = (notes, tags),
+            Message::File { notes, tags } => { state.notes = notes; state.tags = tags; }
             Message::Double { times } => for _ in 0..times {
                 let label = state.label;
                 state.label.push_str(label);

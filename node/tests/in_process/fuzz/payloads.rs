@@ -2,10 +2,12 @@
 
 use ringhold::{Map, Ring, Set, Text};
 use ringhold_actor::actor::Actor;
+use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::plain::Plain;
 use ringhold_actor::schema::packed::payload::{self, Codec};
+use serde_json::json;
 
-use super::fuzzer;
+use super::fuzzer::{self, Mutator};
 
 #[ringhold::actor(key = Text<10>)]
 mod shop {
@@ -56,13 +58,7 @@ fn a_packed_message_is_refused_or_unpacks_to_a_valid_one() {
         std::thread::Builder::new().stack_size(64 << 20).spawn_scoped(scope, samples).unwrap().join().unwrap()
     });
     fuzzer::run(5_000, |mutator| {
-        let mut packed = samples[mutator.below(samples.len())].clone();
-        mutator.bytes(&mut packed);
-        if mutator.below(4) > 0 {
-            packed.resize(packed.len().next_multiple_of(4).max(4), 0);
-            let marker = 0xfe00_0000 | packed.len() as u32;
-            packed[..4].copy_from_slice(&marker.to_le_bytes());
-        }
+        let packed = mutated(&samples, mutator);
         let unpacked = codec.unpack(&packed);
         assert_eq!(unpacked, payload::unpack(&ty, &packed));
         let Some(plain) = unpacked.ok().filter(|_| payload::is_packed(&packed)) else { return false };
@@ -70,4 +66,37 @@ fn a_packed_message_is_refused_or_unpacks_to_a_valid_one() {
         assert!(codec.pack(&plain).len() <= packed.len());
         true
     });
+}
+
+#[test]
+fn a_message_that_grows_is_refused_or_unpacks_to_a_valid_one() {
+    let source = "#[ringhold::actor(key = Text<10>)] pub mod shop {
+        pub struct State {}
+        pub enum Message { Order { lines: Dict<String, List<Option<String>>>, coupons: Set<u32>, flags: List<bool> } }
+        pub fn handle(_state: &mut State, _message: Message, _ctx: &mut Context) {}
+    }";
+    let ty = ringhold_source::check(source).unwrap().remove(0).schema.message;
+    let names = TypeNames::default();
+    let order = json!({"Order": {"lines": {"tea": ["green", null], "": []}, "coupons": [7, 9], "flags": [true]}});
+    let samples = [payload::packed(&ty, json::to_bytes(&ty, &order, &names).unwrap())];
+    fuzzer::run(5_000, |mutator| {
+        let packed = mutated(&samples, mutator);
+        let Ok(plain) = payload::unpack(&ty, &packed) else { return false };
+        // A payload that is not packed has handles that a client has chosen.
+        let is_value = json::from_bytes(&ty, &plain, &names).is_some();
+        assert!(is_value || !payload::is_packed(&packed));
+        assert!(payload::pack(&ty, &plain).len() <= packed.len().max(plain.len() + 8));
+        is_value
+    });
+}
+
+fn mutated(samples: &[Vec<u8>], mutator: &mut Mutator) -> Vec<u8> {
+    let mut packed = samples[mutator.below(samples.len())].clone();
+    mutator.bytes(&mut packed);
+    if mutator.below(4) > 0 {
+        packed.resize(packed.len().next_multiple_of(4).max(4), 0);
+        let marker = 0xfe00_0000 | packed.len() as u32;
+        packed[..4].copy_from_slice(&marker.to_le_bytes());
+    }
+    packed
 }
