@@ -1,7 +1,7 @@
 //! Plans where a handler copies its growing texts and collections, and which loops free their garbage.
 //!
 //! Values are copied as in the rest of the language, but the bytes of a growing value are only a handle. So reading a place must also
-//! copy the buffers, unless nobody can tell the difference:
+//! copy the buffers, unless sharing them cannot change a result:
 //!
 //! - The value is used at once, as by `ctx.reply`, or a local gives it up: as the result of its block, or for its own next value.
 //! - The value goes to a local that never changes, and its source cannot change while that local exists. Such a local is an *alias*.

@@ -1,7 +1,7 @@
 //! Runs messages for actors whose states [grow](ringhold_actor::schema::growing).
 //!
 //! A small state is unpacked into the heap's scratch arena for each message, and packed again, as [any other](super::packed). A large
-//! one is *opened*: it gets an arena of its own, where handlers change it in place. It is packed again when that arena is full, when it
+//! one is *opened*: it gets a separate arena, where handlers change it in place. It is packed again when that arena is full, when it
 //! may have grown by half or beyond its limit, and when it has had no message between two cuts.
 
 use std::ptr::NonNull;

@@ -1,4 +1,4 @@
-//! What handlers can do with values that grow.
+//! Tests the methods, copies and delivery of values that grow.
 
 use ringhold_actor::event::Event;
 use ringhold_actor::id::reserved::ANSWERS;

@@ -58,7 +58,7 @@ struct Rows {
     /// Its size without a tail.
     plain_bytes: usize,
     codec: Codec,
-    /// The others, by their offsets. Those that grow come with their types.
+    /// The fields that differ between rows, by their offsets. A field that grows also has its type.
     columns: Vec<(usize, Source)>,
     growing: Vec<(usize, Source, Type)>,
     /// A value that was valid when it was checked was not when it was sent.

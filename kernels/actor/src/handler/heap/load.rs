@@ -102,7 +102,7 @@ impl Heap {
         }
     }
 
-    /// Unpacks a valid state into an arena of its own.
+    /// Unpacks a valid state into a new arena.
     pub fn open(&mut self, of: &Packing, packed: &[u8]) -> Result<Arena, Excess> {
         let mut arena = Arena::default();
         self.load(&mut arena, of, packed, Purpose::Open).map(|()| arena)
