@@ -84,6 +84,8 @@ impl ImportedActors {
     /// # Errors
     /// If an earlier row has another key with the same hash.
     pub fn push(&mut self, Row { key, handled, faults, state }: Row<'_>) -> Result<(), String> {
+        let tail_bytes = state.len().checked_sub(self.schema.state.size());
+        assert!(tail_bytes.is_some_and(|bytes| bytes == 0 || self.packing.grows()), "the caller has checked the state");
         let place = *self.places.entry(key).or_insert(self.heads.len());
         if place == self.heads.len() {
             self.heads.push((key, handled, faults));
