@@ -1,5 +1,8 @@
 //! Many messages to the actors of one type, as JSON lines or as a JSON array. All are checked before any is sent.
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
 use ringhold_actor::id::{FullKey, Key, Recipient, TypeId};
 use ringhold_actor::json::parse;
 use ringhold_actor::message::{Kind as MessageKind, Reason};
@@ -66,18 +69,9 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Resu
     let batch = Batch::parse(&session, &found, &text).await?;
     check_size("replies could take", batch.rows() * batch.reply.size())?;
     let mut answers = Vec::with_capacity(batch.rows());
-    let mut kept_bytes = 0;
-    // The size of replies that grow is not known beforehand.
     let mut push = |answer: Result<Vec<u8>, AskError>| {
-        kept_bytes += answer.as_ref().map_or(0, Vec::len);
-        answers.push(answer.and_then(|reply| match kept_bytes <= BINARY_BYTES_MAX {
-            true => Ok(reply),
-            false => Err(AskError::NotHandled {
-                actor: batch.name(answers.len()),
-                reason: Reason::TooLarge,
-                text: "it has handled the message, but the batch's replies exceed 512 MiB".into(),
-            }),
-        }));
+        batch.reply_bytes.fetch_add(answer.as_ref().map_or(0, Vec::len), Relaxed);
+        answers.push(answer);
     };
     if let Some(sender) = idempotency::sender(&request, &session.client, limit)? {
         let keep = |answer| {
@@ -92,6 +86,12 @@ pub async fn ask(caller: &Caller, mut request: Request, type_name: &str) -> Resu
             Err(BatchError { error, .. }) => answers.resize(batch.rows(), Err(error.into())),
         }
     }
+    let unsent = |row| AskError::NotHandled {
+        actor: batch.name(row),
+        reason: Reason::TooLarge,
+        text: "it was not sent, because the replies before it exceed 512 MiB: send it in another request".into(),
+    };
+    answers.extend((answers.len()..batch.rows()).map(unsent).map(Err));
     let (content_type, [start, separator, end]) =
         if batch.is_array { (JSON, ["[", ",\n", "]\n"]) } else { (JSON_LINES, ["", "\n", "\n"]) };
     Ok(body::streamed(content_type, move |writer| async move {
@@ -133,6 +133,8 @@ struct Batch {
     payloads: Vec<u8>,
     offsets: Vec<usize>,
     reply: Type,
+    /// The size of the replies so far. That of replies that grow is not known beforehand.
+    reply_bytes: AtomicUsize,
     is_array: bool,
 }
 
@@ -146,6 +148,7 @@ impl Batch {
             payloads: Vec::new(),
             offsets: vec![0],
             reply: found.schema.reply.clone(),
+            reply_bytes: AtomicUsize::new(0),
             is_array,
         };
         let items: Box<dyn Iterator<Item = Item> + Send + '_> =
@@ -217,6 +220,10 @@ impl Messages for Batch {
 
     fn reply_type(&self) -> Option<&Type> {
         Some(&self.reply)
+    }
+
+    fn is_halted(&self) -> bool {
+        self.reply_bytes.load(Relaxed) > BINARY_BYTES_MAX
     }
 
     fn write(&self, row: usize, payload: &mut [u8]) {

@@ -58,6 +58,12 @@ pub trait Messages: Sync {
         None
     }
 
+    /// Returns whether the batch ends early: the asks in flight are still answered, and no further ones are sent.
+    #[doc(hidden)]
+    fn is_halted(&self) -> bool {
+        false
+    }
+
     /// Returns the name of a message's receiver, for errors.
     fn name(&self, row: usize) -> String {
         format!("{:?}", self.to(row).0)
@@ -152,6 +158,9 @@ impl Client {
         let mut window = Window { shared, answered: 0, asks: VecDeque::new(), extra: 0, reply_bytes };
         while window.answered < messages.rows() {
             let Some(&(_, deadline)) = window.asks.front() else {
+                if messages.is_halted() {
+                    break;
+                }
                 let sent = window.answered;
                 let pushed = timeout(limit, shared.when_room(|| window.fill(messages, limit))).await;
                 let pushed = pushed.unwrap_or_else(|_| {
@@ -162,7 +171,9 @@ impl Client {
                 continue;
             };
             // An error that lasts comes again once the window is empty.
-            while let Ok(Some(_)) = window.fill(messages, limit) {}
+            while !messages.is_halted()
+                && let Ok(Some(_)) = window.fill(messages, limit)
+            {}
             let before = window.answered;
             if timeout_at(deadline, poll_fn(|cx| window.pass_on(cx, messages, &mut each))).await.is_err() {
                 let row = window.give_up_first();

@@ -158,6 +158,7 @@ impl Idempotent {
         let (mut rows, mut in_flight) = (0..messages.rows(), VecDeque::new());
         loop {
             while in_flight.len() < ROWS_IN_FLIGHT
+                && !messages.is_halted()
                 && let Some(row) = rows.next()
             {
                 let (to, payload) = encode_row(messages, row);

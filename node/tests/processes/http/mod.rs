@@ -4,6 +4,7 @@ mod actors;
 mod codes;
 mod console;
 mod events;
+mod growing;
 mod limits;
 mod login;
 mod outages;
