@@ -25,7 +25,7 @@ RH_FN KeyText key_text_of(const State*, const M*) {
 }
 template <class State, class M, u32 N>
 RH_FN KeyText key_text_of(const Keyed<State, N>*, const Keyed<M, N>*) {
-    return KeyText{(u32)sizeof(State), M::size, N};
+    return KeyText{Grows<State>::value ? (u32)sizeof(Resting) : State::size, Grows<M>::value ? packed_key_at : M::size, N};
 }
 
 // Prepares a broadcast without shards, for messages like this one.
@@ -37,7 +37,9 @@ RH_FN void set_up(Broadcast& broadcast, const Message& first) {
     with_type(broadcast.type_index, [&](auto tag) {
         typedef typename decltype(tag)::Actor A;
         const KeyText key = key_text_of((const typename A::State*)nullptr, (const typename A::Message*)nullptr);
-        broadcast.key = first.header.len == A::Message::size ? key : KeyText{};
+        const u32 len = first.header.len;
+        const bool has_key = len == value_bytes<typename A::Message>(first.payload(), len) && key.in_message + key.bytes <= len;
+        broadcast.key = has_key ? key : KeyText{};
         broadcast.slot_bytes = slot_bytes_of<A>();
     });
 }

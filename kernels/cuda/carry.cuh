@@ -126,6 +126,7 @@ RH_OUTLINE void carry(Memory memory, bool last) {
         tell(told::finished, finished);
         tell(told::finished_published, finished);
         u64 free_bytes = 0;
+        if constexpr (shape::heap_bytes != 0) free_bytes = load_relaxed_gpu(&Chunks{Table{memory, worker}}.free().count) * sizeof(Chunk);
         for (u32 type = 0; type < shape::types; type++) {
             const u64 free = load_relaxed_gpu(&Table{memory, worker}.slab(type).free);
             with_type(type, [&](auto tag) { free_bytes += free * slot_bytes_of<typename decltype(tag)::Actor>(); });

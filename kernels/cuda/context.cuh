@@ -23,9 +23,10 @@
 //     ActorId asker();            takes that right
 //     void answer(ActorId asker, const R&);
 //                                 R is the Reply of the module that was asked first; R::actor_type is its type
+//     Heap& heap();               the memory of the values that grow: see `heap.cuh`
 //
-// None of them blocks or fails. A handler that returns a fault has had no effect: it has restored the state, and its caller drops
-// the effects that these calls recorded. For the undo, the caller gives it `Actor::spare_bytes` of memory, aligned to eight.
+// None of them blocks or fails. A handler that returns a fault has had no effect: it has restored the state, unless that grows, and its
+// caller drops the effects that these calls recorded. For the undo, the caller gives it `Actor::spare_bytes` of memory, aligned to eight.
 //
 // The handler of a wide actor (`Actor::threads_per_actor` above 1) is called by one of the actor's threads. When it reaches a
 // data-parallel loop, it hands the loop to all of them. So the context of a wide actor also has

@@ -108,26 +108,28 @@ struct Staging {
     }
 };
 
-RH_FN u32 state_bytes_of(u32 type_index) {
+RH_FN u32 state_bytes_of(Slot& slot) {
     u32 bytes = 0;
-    with_type(type_index, [&](auto tag) { bytes = decltype(tag)::Actor::State::size; });
+    with_type(slot.type_index, [&](auto tag) { bytes = record_bytes<typename decltype(tag)::Actor>(slot); });
     return bytes;
 }
-// Returns whether a state has no padding. Its bytes are then those of its record.
+// Returns whether a slot holds the bytes of its state's record: the state has no padding, and does not grow.
 RH_FN bool is_plain(u32 type_index) {
     bool plain = false;
     with_type(type_index, [&](auto tag) {
-        plain = __has_unique_object_representations(typename decltype(tag)::Actor::State);
+        typedef typename decltype(tag)::Actor::State State;
+        plain = __has_unique_object_representations(State) && !Grows<State>::value;
     });
     return plain;
 }
 
-// Writes a state that has padding, which is zero in its record.
+// Writes any other state. Padding is zero in its record.
 RH_OUTLINE void store_state(u64* to, Slot* slot, u32 words) {
     for (u32 i = 0; i < words; i++) to[i] = 0;
     with_type(slot->type_index, [&](auto tag) {
-        typedef typename decltype(tag)::Actor::State State;
-        store(reinterpret_cast<u8*>(to), *reinterpret_cast<const State*>(slot->state()));
+        typedef typename decltype(tag)::Actor A;
+        if constexpr (Grows<typename A::State>::value) read_packed<A>(*slot, to);
+        else store(reinterpret_cast<u8*>(to), *reinterpret_cast<const typename A::State*>(slot->state()));
     });
 }
 
@@ -152,7 +154,7 @@ RH_FN void copy_states(const Table& table, u64* staging, u32 reference, u64 to, 
 // Writes a record for each thread's slot: its actor, or the actor's removal. All threads call it; those without a slot pass null.
 RH_OUTLINE bool emit_slot(Slot* slot, bool removed) {
     Worker worker;
-    const u32 state_bytes = slot == nullptr || removed ? 0 : state_bytes_of(slot->type_index);
+    const u32 state_bytes = slot == nullptr || removed ? 0 : state_bytes_of(*slot);
     const u32 state_words = (state_bytes + 7) / 8;
     const u32 words = slot == nullptr ? 0 : removed ? record::removed_words : record::actor_words + state_words;
     const Staging sink{worker};
@@ -164,7 +166,7 @@ RH_OUTLINE bool emit_slot(Slot* slot, bool removed) {
             sink.put(at + 1, slot->key);
             sink.put(at + 2, (u32)slot->handled);
         } else if (fits) {
-            sink.put(at, record::head(record::actor, 0, 24 + state_bytes));
+            sink.put(at, record::head(record::actor, state_grows(slot->type_index), 24 + state_bytes));
             sink.put(at + 1, slot->key);
             sink.put(at + 2, (u64)slot->faults << 32 | slot->type_id);
             sink.put(at + 3, slot->handled);

@@ -53,9 +53,13 @@ struct RunContext {
     Dice dice;
     // Its messages, events and answers.
     u32 outputs;
+    // The size of the message without its trailer.
+    u32 size;
+    Heap& own_heap;
 
+    RH_MEMBER Heap& heap() { return own_heap; }
     RH_MEMBER bool has_room() const { return outputs <= shape::outputs_max; }
-    RH_MEMBER u64 random() { return dice.draw(self(), A::Message::size); }
+    RH_MEMBER u64 random() { return dice.draw(self(), size); }
     RH_MEMBER ActorId timer() { return make_timer(stamp, timers++); }
     RH_MEMBER void log(u32 which, u64 a, u64 b, u64 c) {
         if (lines++ < segment::lines_per_run && worker.shared.watch.may_log()) {
@@ -81,17 +85,24 @@ struct RunContext {
     RH_MEMBER u64 now() const { return stamp; }
     RH_MEMBER void stop() { stopped = true; }
 
+    // Returns whether a slot holds a payload with a `V`. If one that grows is too long, a handler that uses the heap faults when it returns.
+    template <class V>
+    RH_MEMBER bool holds(u32 len) {
+        if constexpr (Grows<A>::value && Grows<V>::value) own_heap.is_outgrown |= len > payload_bytes_max;
+        return len <= payload_bytes_max;
+    }
+
     // Puts a message into the queue. Returns false if it does not fit; it then goes into an entry, and so do all later ones.
     template <class V>
-    RH_MEMBER bool enqueue(u32 destination, Kind kind, ActorId to, const V& value) {
-        if constexpr (V::size <= staged_bytes) {
-            if (!RH_RARELY(places.next == places.end)) {
+    RH_MEMBER bool enqueue(u32 destination, Kind kind, ActorId to, const V& value, u32 len) {
+        if constexpr (Grows<V>::value || V::size <= staged_bytes) {
+            if (len <= staged_bytes && !RH_RARELY(places.next == places.end)) {
                 Place& place = staged.place[places.next++ % queue_places];
-                for (u32 i = 0; i < (V::size + 7) / 8; i++) put<u64>(place.payload() + 8 * i, 0);
-                store(place.payload(), value);
+                for (u32 i = 0; i < (len + 7) / 8; i++) put<u64>(place.payload() + 8 * i, 0);
+                store_payload(place.payload(), len, value);
                 // The first has its stamp already, so that it need not wait for one.
                 const u64 sent = enqueued++ == 0 ? stamp + 1 : worker.next_stamp();
-                place.set_header(Header{destination, (u16)V::size, kind, 0, to.key, to.type, header.to_type, header.to_key, sent});
+                place.set_header(Header{destination, (u16)len, kind, 0, to.key, to.type, header.to_type, header.to_key, sent});
                 return true;
             }
         }
@@ -111,10 +122,11 @@ struct RunContext {
         if constexpr (A::uses_askers) {
             if (handed_on) return answer(waiting, value);
         }
-        if (enqueue(to_replies, rh::answer, from(), value)) return;
-        if constexpr (R::size <= payload_bytes_max) {
-            if (Message* message = worker.send(to_replies, rh::answer, (Reason)0, from(), self(), R::size, 0)) {
-                store(message->payload(), value);
+        const u32 len = payload_bytes(value);
+        if (enqueue(to_replies, rh::answer, from(), value, len)) return;
+        if (holds<R>(len)) {
+            if (Message* message = worker.send(to_replies, rh::answer, (Reason)0, from(), self(), len, 0)) {
+                store_payload(message->payload(), len, value);
             }
         } else {
             worker.send(to_replies, error, too_large, from(), self(), 0, 0);
@@ -143,10 +155,11 @@ struct RunContext {
         }
         serve(to);
         outputs++;
-        if constexpr (R::size + behind_bytes <= payload_bytes_max) {
+        const u32 len = payload_bytes(value);
+        if (holds<R>(len + behind_bytes)) {
             constexpr u32 other = R::actor_type == A::type ? 0 : R::actor_type;
-            Message* message = worker.answer_asker(to, self(), rh::answer, (Reason)0, R::size, other);
-            if (message != nullptr) store(message->payload(), value);
+            Message* message = worker.answer_asker(to, self(), rh::answer, (Reason)0, len, other);
+            if (message != nullptr) store_payload(message->payload(), len, value);
         } else {
             worker.answer_asker(to, self(), error, too_large, 0);
         }
@@ -155,18 +168,19 @@ struct RunContext {
     // As in `kernels/actor/src/handler/event.rs`.
     template <u32 N = 0, class R>
     RH_MEMBER void emit(const R& value, const u8* key = nullptr) {
-        constexpr u32 len = R::size + N + behind_bytes;
-        static_assert(len <= payload_bytes_max, "an event is larger than the slots of the device allow");
+        static_assert(Grows<R>::value || R::size + N + behind_bytes <= payload_bytes_max, "an event is larger than the slots of the device allow");
+        const u32 size = payload_bytes(value), len = size + N + behind_bytes;
+        if (!holds<R>(len)) return;
         outputs++;
         const ActorId to = make_id(answers_type, key_with_type(Memory::shard_of(header.to_key), 0));
         const Reason form = (Reason)(dice.number >> form_in_handled << form_in_reason);
         Message* message = worker.send(to_away, tell, form, to, self(), len, 0);
         if (message == nullptr) return;
-        store(message->payload(), value);
+        store_payload(message->payload(), size, value);
         if constexpr (N > 0) {
-            for (u32 i = 0; i < N; i++) message->payload()[R::size + i] = key[i];
+            for (u32 i = 0; i < N; i++) message->payload()[size + i] = key[i];
         }
-        write_behind(message->payload() + R::size + N, 0, (u32)tell | N << 24);
+        write_behind(message->payload() + size + N, 0, (u32)tell | N << 24);
     }
 
     template <class M>
@@ -175,22 +189,24 @@ struct RunContext {
         if (!is_waiting(who)) return send(0, to, value);
         serve(who);
         close_queue();
+        const u32 len = payload_bytes(value);
         if (to.type != M::actor_type) {
-            refuse_forward(wrong_type, who, to, value);
-        } else if constexpr (M::size + behind_bytes <= payload_bytes_max) {
+            refuse_forward(wrong_type, who, to, value, len);
+        } else if (holds<M>(len + behind_bytes)) {
             pass_on_askers(value);
-            Message* message = worker.send(worker.destination_of(to), tell, (Reason)0, receiver<M>(to.key), self(), M::size + behind_bytes, 0);
+            Message* message = worker.send(worker.destination_of(to), tell, (Reason)0, receiver<M>(to.key), self(), len + behind_bytes, 0);
             if (message == nullptr) return;
-            store(message->payload(), value);
-            write_behind(message->payload() + M::size, who.key, who.type);
+            store_payload(message->payload(), len, value);
+            write_behind(message->payload() + len, who.key, who.type);
         } else {
-            refuse_forward(too_large, who, to, value);
+            refuse_forward(too_large, who, to, value, len);
         }
     }
 
     template <class M>
-    RH_MEMBER void refuse_forward(Reason reason, ActorId who, ActorId to, const M& value) {
-        if (Message* letter = refuse_send(reason, to, mark(), self(), M::size)) store(letter->payload(), value);
+    RH_MEMBER void refuse_forward(Reason reason, ActorId who, ActorId to, const M& value, u32 len) {
+        Message* const letter = holds<M>(len) ? refuse_send(reason, to, mark(), self(), len) : nullptr;
+        if (letter != nullptr) store_payload(letter->payload(), len, value);
         worker.answer_asker(who, self(), error, reason, 0);
     }
 
@@ -201,19 +217,24 @@ struct RunContext {
 
     template <class M>
     RH_MEMBER void send(u64 delay_us, ActorId to, const M& value) {
-        static_assert(M::size <= payload_bytes_max, "a message is larger than the slots of the device allow");
+        static_assert(Grows<M>::value || M::size <= payload_bytes_max, "a message is larger than the slots of the device allow");
+        const u32 len = payload_bytes(value);
+        if (!holds<M>(len)) {
+            if constexpr (!Grows<A>::value) refuse_send(too_large, to, mark(), self(), 0);
+            return;
+        }
         pass_on_askers(value);
         outputs++;
         const bool fits = to.type == M::actor_type;
         const ActorId target = receiver<M>(to.key);
         if (delay_us == 0) {
             places.end = fits & (span == 0) ? places.end : places.next;
-            if (enqueue(to_its_actor, tell, target, value)) return;
+            if (enqueue(to_its_actor, tell, target, value, len)) return;
         }
-        Message* message = fits ? worker.send(worker.destination_of(to), tell, (Reason)0, target, self(), M::size, delay_us)
-                                : refuse_send(wrong_type, to, mark(), self(), M::size);
+        Message* message = fits ? worker.send(worker.destination_of(to), tell, (Reason)0, target, self(), len, delay_us)
+                                : refuse_send(wrong_type, to, mark(), self(), len);
         if (message == nullptr) return;
-        store(message->payload(), value);
+        store_payload(message->payload(), len, value);
         if (span != 0 && fits && traced++ < segment::traced_per_ms) {
             worker.trace_sent_message(message->header, span, hops_after(header), delay_us > 0);
         }

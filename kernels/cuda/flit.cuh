@@ -54,6 +54,7 @@ enum Reason : u8 {
     fault_assertion = 25,
     fault_overflow = 26,
     fault_exception = 27,
+    fault_too_large = 28,
 };
 
 // As in `kernels/actor/src/handler/asker.rs`: the type that answers and events go to, and the size of the trailer that ends

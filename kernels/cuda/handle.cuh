@@ -97,6 +97,10 @@ RH_OUTLINE void take_back(Slot& slot, u32 place, Fault fault, u32 out, u32 later
     slot.faults++;
     add_shared(&shared.faults, (u64)1);
     worker.count_type(type_index_of(slot), &TypeCounts::faults, 1);
+    if (shape::heap_bytes != 0 && cause == 0) {
+        const Excess excess = (Excess)check_of_fault(fault);
+        return worker.reject(place, excess == Excess::memory ? device_out_of_memory : excess == Excess::quota ? over_quota : fault_too_large, fault);
+    }
     const Reason reason = cause == division_by_zero      ? fault_division_by_zero
                           : cause == index_out_of_bounds ? fault_index_out_of_bounds
                           : cause == other_key           ? key_collision
@@ -117,21 +121,24 @@ RH_FN bool is_forged(const Header& header, const typename A::Message& value) {
     return forged;
 }
 
-// Runs the handler, and then fails the asks that were in the state and can no longer be answered.
+// Runs the handler, keeps a state that grows, and then fails the asks that were in the state and can no longer be answered.
 template <class A>
-RH_FN Fault run_handler(Slot& slot, const typename A::Message& value, RunContext<A>& context) {
-    typename A::State& state = *reinterpret_cast<typename A::State*>(slot.state());
+RH_FN Fault run_handler(Slot& slot, typename A::State& state, const typename A::Message& value, RunContext<A>& context) {
+    constexpr bool grows = Grows<typename A::State>::value;
     alignas(8) u8 own[A::spare_in_slot || A::spare_bytes == 0 ? 8 : A::spare_bytes];
     u8* const spare = A::spare_in_slot ? slot.state() + (A::State::size + 7) / 8 * 8 : own;
-    // The askers that the state now holds are saved at the start of the spare memory.
-    ActorId* const had = reinterpret_cast<ActorId*>(spare);
+    // The askers that the state now holds are saved at the start of the spare memory, or in the heap.
+    ActorId* const had = reinterpret_cast<ActorId*>(grows ? context.heap().top : spare);
     u32 had_count = 0;
     if constexpr (A::state_has_askers) {
         each_asker(state, [&](const ActorId& asker) {
-            if (is_waiting(asker)) had[had_count++] = asker;
+            if (is_waiting(asker) && (!grows || context.heap().allocate(sizeof(ActorId)) != nullptr)) had[had_count++] = asker;
         });
     }
-    const Fault fault = A::handle(state, value, context, spare);
+    Fault fault = A::handle(state, value, context, spare);
+    if constexpr (grows) {
+        if (fault == 0 && !context.stopped) fault = keep_state<A>(slot, context.heap(), state);
+    }
     if constexpr (A::state_has_askers) {
         for (u32 i = 0; i < had_count && fault == 0; i++) settle_askers(had[i], state, context);
     }
@@ -141,21 +148,24 @@ RH_FN Fault run_handler(Slot& slot, const typename A::Message& value, RunContext
 // It is a separate function for each type, so that it does not share the registers of its callers.
 template <class A>
 RH_OUTLINE Turned handle(Turn turn) {
-    constexpr u32 size = A::Message::size;
+    typedef typename A::Message Value;
+    constexpr bool is_short = !Grows<Value>::value && Value::size <= staged_bytes;
     Worker worker;
     WorkerShared& shared = worker.shared;
     Slot& slot = *turn.slot;
-    MessageOf<size <= staged_bytes ? size : payload_bytes_max> message;
-    if constexpr (size <= staged_bytes) {
+    MessageOf<is_short ? Value::size : payload_bytes_max> message;
+    if constexpr (is_short) {
         message.copy(staged.place[turn.place]);
     } else {
-        message = Message{};
+        if constexpr (!Grows<Value>::value) message = Message{};
         worker.read(turn.place, message);
     }
     const Header& header = message.header;
+    const u32 size = value_bytes<Value>(message.payload(), header.len);
     const bool asked = header.kind == ask, plain = (message.what() == what_of(size, tell)) | (message.what() == what_of(size, ask));
-    typename A::Message value;
-    const bool valid = load(value, message.payload()) && !is_forged<A>(header, value);
+    Heap heap = heap_for<A>();
+    Value value;
+    const bool valid = load_message(heap, value, message.payload(), size) && !is_forged<A>(header, value);
     hold(*turn.hand, header);
 
     Unusual unusual{};
@@ -173,8 +183,12 @@ RH_OUTLINE Turned handle(Turn turn) {
     const bool handed_on = A::uses_askers && unusual.handed_on;
     const ActorId waiting = A::uses_askers && asked ? make_id(Memory::shard_of(header.to_key) + 1u, header.from_key) : forwarded;
     RunContext<A> context{worker, header, turn.places, 0, turn.stamp, false, false, unusual.span, 0, waiting, {},
-                          handed_on, 0, {}, 0, 0, Dice{handled, message.payload(), 0, false}, 0};
-    const Fault fault = run_handler<A>(slot, value, context);
+                          handed_on, 0, {}, 0, 0, Dice{handled, message.payload(), 0, false}, 0, size, heap};
+    const Heap with_message = heap;
+    typename A::State* const state = open_state<A>(slot, heap, heap);
+    Fault fault;
+    if constexpr (Grows<A>::value) fault = heap.is_outgrown ? excess(Excess::device, A::line) : run_handler<A>(slot, *state, value, context);
+    else fault = run_handler<A>(slot, *state, value, context);
     slot.handled = handled;
     const bool unanswered = (asked | handed_on) & !context.replied;
     if (RH_RARELY((unusual.span != 0) | (fault != 0) | unanswered | unchanged)) {
@@ -182,13 +196,15 @@ RH_OUTLINE Turned handle(Turn turn) {
         if (unusual.span != 0) worker.note_traced(turn.place, unusual.span, unusual.begun_ns, fault != 0);
         if (fault != 0) {
             take_back(slot, turn.place, fault, out, later);
+            if constexpr (Grows<typename A::State>::value) {
+                if (!keep_after_fault<A>(slot, with_message, value, fault)) return Turned{Outcome::stopped, turn.places.next, 0};
+            }
             return Turned{Outcome::handled, turn.places.next, 0};
         }
         if (unanswered) fail_ask(turn.place, no_reply, forwarded);
     }
-    const typename A::State& state = *reinterpret_cast<typename A::State*>(slot.state());
-    if constexpr (A::uses_askers) settle_askers(context.taken, state, context);
-    if constexpr (A::message_has_askers) settle_askers(value, state, context);
+    if constexpr (A::uses_askers) settle_askers(context.taken, *state, context);
+    if constexpr (A::message_has_askers) settle_askers(value, *state, context);
     return Turned{context.stopped ? Outcome::stopped : Outcome::handled, context.places.next, context.replied};
 }
 

@@ -26,6 +26,16 @@ struct Keyed<V, N, true> {
     static constexpr bool has_askers = false;
 };
 
+// The size of the key in a state or a message.
+template <class T>
+struct KeyBytes {
+    static constexpr u32 value = 0;
+};
+template <class V, u32 N, bool is_empty>
+struct KeyBytes<Keyed<V, N, is_empty>> {
+    static constexpr u32 value = N;
+};
+
 template <class V, u32 N>
 RH_FN void store(u8* to, const Keyed<V, N>& from) {
     store(to, from.value);
@@ -87,6 +97,7 @@ struct KeyedContext {
     RH_MEMBER ActorId sender() const { return inner.sender(); }
     RH_MEMBER u64 now() const { return inner.now(); }
     RH_MEMBER bool has_room() const { return inner.has_room(); }
+    RH_MEMBER auto& heap() { return inner.heap(); }
     RH_MEMBER u64 random() { return inner.random(); }
     RH_MEMBER ActorId timer() { return inner.timer(); }
     RH_MEMBER ActorId asker() { return inner.asker(); }

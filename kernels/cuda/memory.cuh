@@ -334,6 +334,13 @@ struct Slab {
     u64 free;
 };
 
+// A worker's list of unused chunks: see `chunks.cuh`.
+struct alignas(128) FreeChunks {
+    u32 lock;
+    u32 first;
+    u32 count;
+};
+
 // Where a `Text` or `Uuid` key is stored. Other keys have no bytes.
 struct KeyText {
     u32 in_state;
@@ -412,7 +419,10 @@ static_assert(known_bytes < 1ull << 31, "what lies at a known place is small");
 
 // The regions whose offsets are looked up, in memory order. For sm_120, ptxas 12.9 crashes on an address with a constant offset
 // of 2 GiB or more.
-enum Far : u32 { worker_slots, egress_slots, entries, free_entries, timers, index, scratch, changes, feeds, staging, page_notes, pages, far_count };
+enum Far : u32 {
+    worker_slots, egress_slots, entries, free_entries, timers, index, scratch, changes, feeds, staging, page_notes, pages, free_chunks, heaps,
+    far_count
+};
 static constexpr u64 far_bytes[far_count] = {
     shape::workers * slots_of_worker * shape::slot_bytes,
     ((u64)shape::ring_pairs * egress_sources << egress_slot_bits) * shape::slot_bytes,
@@ -426,6 +436,8 @@ static constexpr u64 far_bytes[far_count] = {
     (u64)shape::workers * shape::staging_words * sizeof(u64),
     (u64)shape::pages * sizeof(Page),
     (u64)shape::pages * shape::page_bytes,
+    shape::heap_bytes == 0 ? 0 : shape::workers * sizeof(FreeChunks),
+    (u64)shape::workers * shape::threads * shape::heap_bytes,
 };
 // Returns where a region begins. For `far_count`, returns where the last one ends.
 static constexpr u64 place(u32 far) {
@@ -438,7 +450,7 @@ static constexpr u64 bytes = place(far_count);
 // The compiler must not see this as a constant, or it would put the offsets into the code again.
 RH_LOOKED_UP u64 places[far_count] = {place(worker_slots), place(egress_slots), place(entries), place(free_entries),
                                       place(timers), place(index), place(scratch), place(changes), place(feeds),
-                                      place(staging), place(page_notes), place(pages)};
+                                      place(staging), place(page_notes), place(pages), place(free_chunks), place(heaps)};
 
 }  // namespace arena
 

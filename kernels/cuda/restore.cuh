@@ -57,14 +57,27 @@ struct Restore {
         return taken;
     }
 
-    // Creates an actor's slot, and fills in everything but its state. Returns null if there is no room.
+    // Reads the state of the record into a new actor's chunks. Returns false if there is no room.
+    template <class A>
+    RH_MEMBER bool take_packed(Slot& slot) const {
+        const u32 bytes = (u32)(word(0) >> 32) - 24;
+        if (bytes > packed_state_bytes_max) return false;
+        u64* const packed = reinterpret_cast<u64*>(thread_heap().top);
+        for (u32 i = 0; i < (bytes + 7) / 8; i++) packed[i] = word(record::actor_words + i);
+        return write_packed(slot, packed, bytes, KeyBytes<typename A::State>::value);
+    }
+
+    // Creates an actor's slot, and fills in everything but a plain state. Returns null if there is no room.
     RH_MEMBER Slot* take_actor(u32 state_words) {
         const u32 type_id = (u32)word(2), type_index = type_index_of(type_id);
-        Slot* made = nullptr;
-        if (type_index != no_type && (state_bytes_of(type_index) + 7) / 8 == state_words) {
-            made = worker.create(word(1), type_id, type_index);
-        }
-        if (made == nullptr) {
+        Slot* made = type_index == no_type ? nullptr : worker.create(word(1), type_id, type_index);
+        bool fits = false;
+        with_type(made == nullptr ? no_type : type_index, [&](auto tag) {
+            typedef typename decltype(tag)::Actor A;
+            if constexpr (Grows<typename A::State>::value) fits = take_packed<A>(*made);
+            else fits = (A::State::size + 7) / 8 == state_words;
+        });
+        if (!fits) {
             worker.fail(restore_out_of_memory);
             return nullptr;
         }
@@ -114,14 +127,17 @@ struct Restore {
     RH_MEMBER void next(Part& part) {
         part.count = 0;
         for (;;) {
-            part.over = !wait_for(1) || !wait_for(record::words_of(word(0)));
+            part.over = !wait_for(1);
+            // Such a record would never arrive as a whole.
+            if (shape::heap_bytes != 0 && part.over == 0 && record::words_of(word(0)) > shape::feed_words / 2) worker.fail(restore_out_of_memory);
+            part.over = part.over != 0 || !wait_for(record::words_of(word(0)));
             if (part.over != 0) return;
             const record::Kind kind = (record::Kind)(word(0) & 0xffu);
             const u32 words = record::words_of(word(0));
             if (kind == record::actor && is_mine(word(1))) {
                 const u32 state_words = words - record::actor_words;
                 Slot* made = take_actor(state_words);
-                if (made != nullptr) {
+                if (made != nullptr && !state_grows(made->type_index)) {
                     part.next = worker.table().reference(made);
                     part.at = at + record::actor_words;
                     part.count = state_words;

@@ -21,6 +21,7 @@ struct Running {
 // Starts a new actor in the slot of one that has stopped.
 RH_FN void begin_anew(Running& running) {
     Slot& slot = *running.slot;
+    if (state_grows(slot.type_index)) Worker::resize(slot, 0);
     u32 bytes = 0;
     with_type(slot.type_index, [&](auto tag) { bytes = slot_bytes_of<typename decltype(tag)::Actor>(); });
     u64* words = reinterpret_cast<u64*>(slot.state());
@@ -41,7 +42,9 @@ RH_FN void each_asker_at(u32 place, u32 type_index, const See& see) {
             Message message;
             Worker::read(place, message);
             typename A::Message value;
-            if (message.header.len >= A::Message::size && load(value, message.payload())) each_asker(value, see);
+            Heap heap = heap_for<A>();
+            const u32 size = value_bytes<typename A::Message>(message.payload(), message.header.len);
+            if (message.header.len >= size && load_message(heap, value, message.payload(), size)) each_asker(value, see);
         }
     });
 }
@@ -91,7 +94,7 @@ RH_OUTLINE bool admit(Running& running, u32 type_index, u32 at, u32 to) {
         return false;
     }
     if (header.kind == inspect) {
-        with_type(type_index, [&](auto tag) { worker.answer_inspect<typename decltype(tag)::Actor>(message, running.actor()); });
+        with_type(type_index, [&](auto tag) { answer_inspect<typename decltype(tag)::Actor>(message, running.actor()); });
         return false;
     }
     if (header.kind != tell && header.kind != ask) return refuse(malformed);

@@ -78,8 +78,10 @@ RH_OUTLINE bool stop_actor(Slot* slot, u32 type_index, const Message& order, u32
     with_type(type_index, [&](auto tag) {
         typedef typename decltype(tag)::Actor A;
         if constexpr (A::state_has_askers) {
-            if (!frees) return;
-            each_asker(*reinterpret_cast<const typename A::State*>(slot->state()), [&](const ActorId& asker) {
+            Heap heap = heap_for<A>();
+            const typename A::State* const state = frees ? open_state<A>(*slot, heap, heap) : nullptr;
+            if (state == nullptr) return;
+            each_asker(*state, [&](const ActorId& asker) {
                 if (is_waiting(asker)) worker.answer_asker(asker, make_id(header.to_type, header.to_key), error, no_reply, 0);
             });
         }

@@ -72,10 +72,19 @@ RH_FN u32 type_index_of(const Slot& slot) {
 
 template <class A>
 RH_FN constexpr u32 slot_bytes_of() {
+    constexpr u32 state_bytes = Grows<typename A::State>::value ? sizeof(Resting) + KeyBytes<typename A::State>::value : A::State::size;
     // A handler's undo memory follows the state, if it is too large for a thread.
-    constexpr u32 bytes = (u32)sizeof(Slot) + (A::State::size + 7) / 8 * 8 + (A::spare_in_slot ? A::spare_bytes : 0);
+    constexpr u32 bytes = (u32)sizeof(Slot) + (state_bytes + 7) / 8 * 8 + (A::spare_in_slot ? A::spare_bytes : 0);
     static_assert(bytes <= shape::page_bytes, "an actor fits into a page");
     return bytes;
+}
+
+RH_FN bool state_grows(u32 type_index) {
+    bool grows = false;
+    if constexpr (shape::heap_bytes != 0) {
+        with_type(type_index, [&](auto tag) { grows = Grows<typename decltype(tag)::Actor::State>::value; });
+    }
+    return grows;
 }
 
 // The kind of work that a run of one actor's messages needs.
@@ -212,6 +221,7 @@ struct Worker {
     RH_MEMBER Worker() : memory(worker_shared.memory), shared(worker_shared), number(worker_shared.number) {}
 
     RH_MEMBER Table table() const { return Table{memory, number}; }
+    RH_MEMBER Chunks chunks() const { return Chunks{table()}; }
     RH_MEMBER Entries entries() const { return Entries{memory, number}; }
     RH_MEMBER Broadcast& broadcast() const { return *memory.at<Broadcast>(arena::broadcasts, number); }
 
@@ -384,7 +394,8 @@ struct Worker {
         bool is_forwarded = false;
         with_type(type_index_of(header.to_type), [&](auto tag) {
             typedef typename decltype(tag)::Actor A;
-            is_forwarded = A::uses_askers && header.kind == tell && header.from_type != 0 && header.len == A::Message::size + behind_bytes;
+            is_forwarded = A::uses_askers && header.kind == tell && header.from_type != 0 &&
+                           header.len == value_bytes<typename A::Message>(message.payload(), header.len) + behind_bytes;
         });
         return is_forwarded ? read_behind(message.payload() + header.len - behind_bytes) : make_id(0u, 0ull);
     }
@@ -420,49 +431,6 @@ struct Worker {
         Message message;
         read(place, message);
         not_handled(message, reason, fault);
-    }
-
-    // Answers an inspect. Only the first thread may call it, because the state's bytes go through the worker's scratch memory.
-    template <class A>
-    RH_OUTLINE_MEMBER void answer_inspect(const Message& message, const Slot* slot) {
-        Worker worker;
-        u32 offset;
-        if (message.header.len < 4) return not_handled(message, malformed);
-        offset = get<u32>(message.payload());
-        if (slot == nullptr) return answer_error(message.header, no_actor, 0);
-        if (payload_bytes_max <= 24) return answer_error(message.header, too_large, 0);
-        const u32 from = offset < A::State::size ? offset : A::State::size;
-        const u32 room = payload_bytes_max - 24, left = A::State::size - from, count = left < room ? left : room;
-        const auto& state = *reinterpret_cast<const typename A::State*>(const_cast<Slot*>(slot)->state());
-        // The pieces of a larger state come from one copy, which follows a copy of its slot. The actor continues meanwhile.
-        const bool is_piece = count != 0 && count != A::State::size;
-        u8* scratch = worker.memory.at<u8>(arena::scratch, (u64)worker.number * (sizeof(Slot) + shape::state_bytes_max));
-        Slot& written = *reinterpret_cast<Slot*>(scratch);
-        u8* bytes = written.state();
-        if (is_piece && (offset == 0 || written.key != slot->key || written.type_id != slot->type_id)) {
-            written = *slot;
-            for (u32 i = 0; i < A::State::size; i++) bytes[i] = 0;
-            store(bytes, state);
-        }
-        if (is_piece) slot = &written;
-        worker.shared.replies.add(1);
-        const Header& asked = message.header;
-        Message* reply = worker.send(to_replies, inspected, (Reason)0, make_id(asked.from_type, asked.from_key),
-                              make_id(asked.to_type, asked.to_key), 24 + count, 0);
-        if (reply == nullptr) return;
-        u8* to = reply->payload();
-        put<u32>(to, A::State::size);
-        put<u32>(to + 4, offset);
-        put<u64>(to + 8, slot->handled);
-        put<u32>(to + 16, slot->faults);
-        put<u32>(to + 20, worker.number);
-        if constexpr (A::State::size + 24 <= payload_bytes_max) {
-            if (count == A::State::size) store(to + 24, state);
-        }
-        if (!is_piece) return;
-        for (u32 i = 0; i < count; i++) to[24 + i] = bytes[from + i];
-        // After its last piece, the copy belongs to no actor.
-        if (count == left) written.type_id = 0;
     }
 
     // Counts for a type, and for the tenant in the type index.
@@ -534,6 +502,26 @@ struct Worker {
                load_relaxed_gpu(&of.bytes) + bytes > load_relaxed_gpu(&of.bytes_max);
     }
 
+    // Returns whether an actor's quota forbids it to grow by this much.
+    RH_MEMBER bool exceeds_quota(const Slot& slot, u64 bytes) const {
+        const u32 mark = slot.type_id ^ type_id_of(slot.type_index);
+        if (mark == 0) return false;
+        OfTenant& of = memory.tenant(tenant_of(mark));
+        // Relaxed, at gpu scope, both: as above.
+        return load_relaxed_gpu(&of.bytes) + bytes > load_relaxed_gpu(&of.bytes_max);
+    }
+
+    // Gives a state that grows the chunks for this many bytes, and charges its tenant. Returns false if the device has no room.
+    RH_FN_MEMBER bool resize(Slot& slot, u32 bytes) {
+        Worker worker;
+        const u32 mark = slot.type_id ^ type_id_of(slot.type_index);
+        const u64 added = (u64)chunks_for(bytes) - chunks_for(resting(slot).bytes);
+        if (!worker.chunks().resize(resting(slot), bytes, worker.shared.table_bytes)) return false;
+        // Relaxed, at gpu scope: as above.
+        if (mark != 0 && added != 0) add_relaxed_gpu(&worker.memory.tenant(tenant_of(mark)).bytes, added * sizeof(Chunk));
+        return true;
+    }
+
     RH_OUTLINE_MEMBER Slot* find(u64 key, u32 type_id) { return Worker().table().find(key, type_id); }
 
     // Creates an actor. Only the first thread may call it.
@@ -575,6 +563,7 @@ struct Worker {
     RH_OUTLINE_MEMBER void remove(Slot* gone) {
         Worker worker;
         forget(*gone);
+        if (state_grows(gone->type_index)) resize(*gone, 0);
         with_type(gone->type_index, [&](auto tag) {
             if (worker.table().remove(gone, slot_bytes_of<typename decltype(tag)::Actor>())) worker.shared.emptied = 1;
         });

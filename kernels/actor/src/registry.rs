@@ -104,8 +104,6 @@ pub struct ActorType {
 pub struct HeapUse {
     /// The line that is reported for a state that has grown too large.
     pub handler_line: u32,
-    /// Such a type has no device code, which identifies the code of other types.
-    pub code_hash: u64,
 }
 
 /// Returns the waiting askers in the fields of an encoded message or state.
@@ -236,7 +234,7 @@ impl ActorType {
     /// Hashes the handler's code, including its constants and line numbers. Only hashes of the same release of Ringhold
     /// are comparable.
     pub fn code_hash(&self) -> u64 {
-        self.heap.map_or_else(|| fnv1a([self.cuda_types, self.cuda_functions].concat().as_bytes()), |of| of.code_hash)
+        fnv1a([self.cuda_types, self.cuda_functions].concat().as_bytes())
     }
 
     /// Returns the waiting askers of an encoded message: those in its fields, and that of a forwarded ask.
@@ -589,20 +587,26 @@ impl Registry {
         self.check_sizes(sizes, VALUE_BYTES_MAX, ("", ""))
     }
 
-    /// Checks that a ring kernel's slots with `room` for a payload hold every message and event, and that no value grows.
+    /// Checks that a ring kernel's slots with `room` for a payload hold every message and event that does not grow.
     pub fn check_slots(&self, room: usize) -> Result<(), TooLarge> {
-        if let Some(of) = self.growing() {
-            return Err(TooLarge(format!(
-                "actor type `{}` uses a `String`, `List`, `Dict` or `Set` without a capacity, which a GPU cannot run: use `Text`, \
-                 `Ring`, `Map` and `Set` with capacities, or give the node only CPU devices",
-                of.schema.name
-            )));
-        }
         self.check_sizes(
-            |of| [of.message_bytes, of.event_bytes.unwrap_or(0)],
+            |of| {
+                let event_bytes = of.event_bytes.filter(|_| !of.replies.grows()).unwrap_or(0);
+                [if of.messages.grows() { 0 } else { of.message_bytes }, event_bytes]
+            },
             room,
             (" on a GPU", ", or give the node only CPU devices"),
         )
+    }
+
+    /// Checks that no type uses a value that grows. A node gives such a type no GPU, where it could outgrow its limits.
+    pub fn check_capacities(&self) -> Result<(), TooLarge> {
+        let Some(of) = self.growing() else { return Ok(()) };
+        Err(TooLarge(format!(
+            "actor type `{}` uses a `String`, `List`, `Dict` or `Set` without a capacity, which a GPU cannot run: use `Text`, \
+             `Ring`, `Map` and `Set` with capacities, or give the node only CPU devices",
+            of.schema.name
+        )))
     }
 
     /// Returns the first type that uses a value that grows.

@@ -1,10 +1,7 @@
 //! Finds the actors and shared modules of a file, resolves their imports, and runs the front end on each.
 
-use std::collections::HashMap;
-
 use proc_macro2::{Ident, TokenStream};
 use quote::ToTokens;
-use ringhold_actor::id::fnv1a;
 use ringhold_compiler::front::{self, Used};
 use ringhold_compiler::ir::Module;
 use ringhold_compiler::large;
@@ -26,18 +23,9 @@ const FAULT_LINE_MAX: u32 = (1 << 24) - 1;
 pub struct File {
     pub shared: Vec<Module>,
     pub actors: Vec<Module>,
-    /// A hash of each module's tokens, by its name.
-    hashes: HashMap<Ident, u64>,
 }
 
 impl File {
-    /// Hashes the tokens of an actor and of its shared modules.
-    #[cfg(feature = "cranelift")]
-    pub fn code_hash(&self, actor: &Module) -> u64 {
-        let shared = actor.shared.iter().filter_map(|path| Some(&path.segments.last()?.ident));
-        shared.chain([&actor.ident]).fold(0, |all, name| all.rotate_left(1) ^ self.hashes[name])
-    }
-
     /// Returns the shared module from which an actor has the type with this name.
     pub fn home_of(&self, actor: &Module, name: &Ident) -> Option<&Module> {
         let is_used = |shared: &&Module| {
@@ -83,8 +71,6 @@ pub fn compile(tokens: TokenStream, arithmetic: Arithmetic, problems: &mut Probl
     if problems.count() > before {
         return file;
     }
-    file.hashes =
-        marked.iter().map(|module| (module.name.clone(), fnv1a(module.tokens.to_string().as_bytes()))).collect();
     for module in marked.iter().filter(|module| !module.is_actor) {
         problems.item = Some(module.name.span());
         match front::compile_shared(module.tokens.clone()) {

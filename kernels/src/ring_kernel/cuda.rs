@@ -9,7 +9,7 @@ use ringhold_actor::actor::Actor;
 use ringhold_actor::registry::ActorType;
 
 /// The headers with their names, in dependency order. They need no other headers.
-pub const PRELUDE: [(&str, &str); 8] = [
+pub const PRELUDE: [(&str, &str); 12] = [
     ("types.cuh", include_str!("../../cuda/types.cuh")),
     ("arith.cuh", include_str!("../../cuda/arith.cuh")),
     ("plain.cuh", include_str!("../../cuda/plain.cuh")),
@@ -18,6 +18,10 @@ pub const PRELUDE: [(&str, &str); 8] = [
     ("journal.cuh", include_str!("../../cuda/journal.cuh")),
     ("context.cuh", include_str!("../../cuda/context.cuh")),
     ("keys.cuh", include_str!("../../cuda/keys.cuh")),
+    ("heap.cuh", include_str!("../../cuda/heap.cuh")),
+    ("walk.cuh", include_str!("../../cuda/walk.cuh")),
+    ("collections.cuh", include_str!("../../cuda/collections.cuh")),
+    ("packed.cuh", include_str!("../../cuda/packed.cuh")),
 ];
 
 /// The options without which NVRTC might compute different bits. Warnings about unused code are left to rustc.

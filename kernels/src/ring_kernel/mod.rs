@@ -29,7 +29,7 @@ use crate::segment::{
 
 /// The parts of the device runtime, in dependency order. They depend on [`cuda::PRELUDE`], the device's sizes, and, from
 /// `worker.cuh` on, the actors.
-pub const RUNTIME: [(&str, &str); 43] = [
+pub const RUNTIME: [(&str, &str); 46] = [
     ("machine.cuh", include_str!("../../cuda/machine.cuh")),
     ("emulated.cuh", include_str!("../../cuda/emulated.cuh")),
     ("flit.cuh", include_str!("../../cuda/flit.cuh")),
@@ -41,6 +41,7 @@ pub const RUNTIME: [(&str, &str); 43] = [
     ("intake.cuh", include_str!("../../cuda/intake.cuh")),
     ("lookout.cuh", include_str!("../../cuda/lookout.cuh")),
     ("table.cuh", include_str!("../../cuda/table.cuh")),
+    ("chunks.cuh", include_str!("../../cuda/chunks.cuh")),
     ("known.cuh", include_str!("../../cuda/known.cuh")),
     ("spill.cuh", include_str!("../../cuda/spill.cuh")),
     ("timers.cuh", include_str!("../../cuda/timers.cuh")),
@@ -48,6 +49,8 @@ pub const RUNTIME: [(&str, &str); 43] = [
     ("records.cuh", include_str!("../../cuda/records.cuh")),
     ("telemetry.cuh", include_str!("../../cuda/telemetry.cuh")),
     ("worker.cuh", include_str!("../../cuda/worker.cuh")),
+    ("growing.cuh", include_str!("../../cuda/growing.cuh")),
+    ("inspect.cuh", include_str!("../../cuda/inspect.cuh")),
     ("suspects.cuh", include_str!("../../cuda/suspects.cuh")),
     ("effects.cuh", include_str!("../../cuda/effects.cuh")),
     ("handle.cuh", include_str!("../../cuda/handle.cuh")),
@@ -109,16 +112,25 @@ pub struct Plan {
     pub page_bytes: u64,
     /// Pages of the whole device.
     pub pages: u32,
+    /// The size of each thread's heap for the values that grow, or 0 if no type has any. A packed state may take a quarter of it.
+    pub heap_bytes: u64,
     /// Whether the kernel returns between short launches, instead of running in one: see [`relaunch`].
     pub returns: bool,
 }
 
 impl Plan {
     /// Divides about `bytes` of device memory between the workers. Three eighths are for actors. The rest is for waiting
-    /// messages, the index, the lists of changes, and the copies of cuts. The kernel is endless.
+    /// messages, the index, the lists of changes, and the copies of cuts. If a type uses values that grow, an eighth is first set
+    /// aside for the heaps. The kernel is endless.
     pub fn divide(bytes: u64, threads: u32, registry: &Registry, shape: &Shape) -> Plan {
         let workers = u64::from(shape.workers);
         let page_bytes = page_bytes(registry);
+        let (bytes, heap_bytes) = match registry.growing() {
+            Some(_) => {
+                (bytes / 8 * 7, (bytes / 8 / workers / u64::from(threads)).clamp(HEAP_BYTES_MIN, HEAP_BYTES_MAX))
+            }
+            None => (bytes, 0),
+        };
         let share = bytes / workers / 8;
         let below = |count: u64| if count.is_power_of_two() { count } else { count.next_power_of_two() / 2 };
         let entry = 32 + 40 + payload_bytes_max(shape.slot_bytes as usize) as u64 + 4;
@@ -132,6 +144,7 @@ impl Plan {
             page_bytes,
             pages: (bytes / 8 * 3 / page_bytes)
                 .clamp(workers * registry.types().len() as u64, PAGE_BYTES_MAX / page_bytes) as u32,
+            heap_bytes: heap_bytes / 1024 * 1024,
             returns: false,
         }
     }
@@ -162,6 +175,9 @@ impl Plan {
         u64::from(self.pages) * self.page_bytes + u64::from(workers) * u64::from(self.index_slots) * 8
     }
 }
+
+const HEAP_BYTES_MIN: u64 = 128 << 10;
+const HEAP_BYTES_MAX: u64 = 1 << 20;
 
 /// The maximum size of all pages together. A reference to an actor has 32 bits, in units of 8 bytes, and 0 means none.
 const PAGE_BYTES_MAX: u64 = (1 << 35) - (1 << 20);
@@ -214,9 +230,11 @@ pub fn source(registry: &Registry, shape: &Shape, plan: &Plan) -> Result<String,
 /// Writes the device's sizes as constants of the namespace `rh::shape`.
 fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
     let state_bytes = registry.types().iter().map(|t| t.state_bytes.next_multiple_of(8)).max().unwrap_or(8);
+    let heap_bytes = plan.heap_bytes as usize;
     let offsets = shape.offsets();
     // The largest record: of an actor, or of a timer with the longest message.
-    let record_words = ((32 + state_bytes).max(56 + shape.payload_bytes_max().next_multiple_of(8)) / 8) as u64;
+    let record_words =
+        ((32 + state_bytes.max(heap_bytes / 4)).max(56 + shape.payload_bytes_max().next_multiple_of(8)) / 8) as u64;
     let staging_words = (plan.staging_bytes / 8).max(record_words);
     let feed_words = (2 * record_words).next_power_of_two().max(8 * 1024);
     let mark = |percent: u32| u64::from(shape.inbox_slots) * u64::from(percent) / 100;
@@ -235,7 +253,8 @@ fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
         ("timers", plan.timers as u64),
         ("index_slots", plan.index_slots as u64),
         ("pages", plan.pages as u64),
-        ("state_bytes_max", state_bytes as u64),
+        ("state_bytes_max", state_bytes.max(heap_bytes) as u64),
+        ("heap_bytes", plan.heap_bytes),
         // A handler should fault before it has used up its worker's entries.
         ("outputs_max", outputs_max(shape.slot_bytes as usize).min(u64::from(plan.entries - plan.entries / 8))),
         ("stop_at_once", u64::from(STOP_AT_ONCE)),

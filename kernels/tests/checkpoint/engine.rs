@@ -4,9 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringhold_actor::registry::Registry;
 pub use ringhold_actor::trial::sanitizer;
 use ringhold_kernels::bell::Bell;
 use ringhold_kernels::emulated::{Host, Program};
+use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::Segment;
 
 /// The clock of timeouts. The kernel runs on other threads, for which the test waits.
@@ -23,10 +25,10 @@ pub fn launch_ns() -> std::ops::Range<u64> {
 pub struct Kernel(Host);
 
 impl Kernel {
-    /// Starts the kernel with this source text, which has `_threads` threads per block.
-    pub fn start(source: &str, _threads: u32, segment: &Arc<Segment>, node: Arc<dyn Bell>) -> Kernel {
+    pub fn start(registry: &Registry, plan: &Plan, segment: &Arc<Segment>, node: Arc<dyn Bell>) -> Kernel {
+        let source = ring_kernel::source(registry, segment.shape(), plan).unwrap();
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        let program = Program::compile(source, &sanitizer(), folder).unwrap_or_else(|e| panic!("{e}"));
+        let program = Program::compile(&source, &sanitizer(), folder).unwrap_or_else(|e| panic!("{e}"));
         Kernel(Arc::new(program).start(segment, node).unwrap())
     }
 

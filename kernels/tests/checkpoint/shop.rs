@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::{SystemTime, UNIX_EPOCH};
 
+use ringhold_actor::hlc::Hlc;
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::registry::Registry;
 use ringhold_actor::tenant::Tenant;
+use ringhold_kernels::checkpoint::{self, Record, Stored};
 
-use super::world::start_timeout;
-use super::*;
+use super::world::{Device, Engine, Random, start_timeout};
 
 /// The handled count, the faults and the plain state of each actor.
 pub type Actors = BTreeMap<(u32, u64), (u64, u32, Vec<u8>)>;
@@ -18,6 +22,8 @@ pub struct Shop {
     pub device: Device,
     pub registry: Arc<Registry>,
     pub tenant: Tenant,
+    /// The position of the type that messages in JSON are for.
+    pub type_index: usize,
     epoch: u64,
     sent: u64,
     pub output: Vec<(Header, Vec<u8>)>,
@@ -28,7 +34,8 @@ impl Shop {
         let mut device = Device::new(&registry, engine);
         device.link.begin_restored_term(0);
         device.start(&registry);
-        let mut shop = Shop { device, registry, tenant: Tenant::DEFAULT, epoch: 0, sent: 0, output: Vec::new() };
+        let mut shop =
+            Shop { device, registry, tenant: Tenant::DEFAULT, type_index: 0, epoch: 0, sent: 0, output: Vec::new() };
         let mut down = records.to_vec();
         checkpoint::push_cut(&mut down, &checkpoint::Cut::default());
         shop.run_until(|shop| {
@@ -76,8 +83,10 @@ impl Shop {
         let records = self.cut();
         let actors = checkpoint::records(&records).map(|record| {
             let Ok(Record::Actor { id, handled, faults, state }) = record else { panic!("{record:?}") };
-            assert_eq!(matches!(state, Stored::Packed(_)), matches!(self.device.engine, Engine::Cpu { .. }));
-            let plain = self.registry.get(id.type_id).unwrap().packing.plain(state, &mut Vec::new()).unwrap().to_vec();
+            let packing = &self.registry.get(id.type_id).unwrap().packing;
+            let packs = packing.grows() || packing.is_used() && matches!(self.device.engine, Engine::Cpu { .. });
+            assert_eq!(matches!(state, Stored::Packed(_)), packs);
+            let plain = packing.plain(state, &mut Vec::new()).unwrap().to_vec();
             ((id.type_id.0, id.key.0), (handled, faults, plain))
         });
         actors.collect()

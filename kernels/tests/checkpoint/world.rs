@@ -15,7 +15,7 @@ pub use ringhold_actor::trial::Random;
 use ringhold_kernels::bell::{Bell, NoBell};
 use ringhold_kernels::checkpoint::{self, Cut, Record};
 use ringhold_kernels::link::{Link, Refused};
-use ringhold_kernels::ring_kernel::{self, Plan};
+use ringhold_kernels::ring_kernel::Plan;
 use ringhold_kernels::segment::{Framing, Segment, Shape};
 use ringhold_kernels::worker::{Bells, Worker, workers};
 
@@ -135,11 +135,16 @@ impl Device {
         };
         let shape = match engine {
             Engine::Cpu { .. } => shape,
-            Engine::Kernel { ring_pairs, .. } => Shape { ring_pairs, framing: Framing::Flits as u32, ..shape },
+            Engine::Kernel { ring_pairs, .. } => {
+                let slot_bytes = if registry.growing().is_some() { 4_096 } else { shape.slot_bytes };
+                Shape { ring_pairs, slot_bytes, framing: Framing::Flits as u32, ..shape }
+            }
         };
         let segment = Segment::create(shape, registry.layout_hash(), owners).unwrap();
         let link = Link::new(segment.clone(), bells(count as usize).workers);
-        Device { engine, link, segment, memory_bytes: 32 << 20, running: Running::Nothing }
+        // A thread's heap then has 256 KiB.
+        let memory_bytes = if registry.growing().is_some() { 64 << 20 } else { 32 << 20 };
+        Device { engine, link, segment, memory_bytes, running: Running::Nothing }
     }
 
     /// Starts a host for the term that has begun.
@@ -153,8 +158,7 @@ impl Device {
                 }
                 let plan = Plan::divide(self.memory_bytes, threads, registry, self.segment.shape());
                 let plan = Plan { staging_bytes: 2048, returns, ..plan };
-                let source = ring_kernel::source(registry, self.segment.shape(), &plan).unwrap();
-                Running::Kernel(Box::new(Kernel::start(&source, threads, &self.segment, bells.node)))
+                Running::Kernel(Box::new(Kernel::start(registry, &plan, &self.segment, bells.node)))
             }
         };
     }

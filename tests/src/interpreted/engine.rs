@@ -4,7 +4,9 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::bell::Bell;
+use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::Segment;
 use ringhold_ptx::{Fault, Module, Options, Pace};
 
@@ -74,8 +76,9 @@ pub struct Kernel {
 }
 
 impl Kernel {
-    /// Starts the kernel of this source, with `threads` threads per block.
-    pub fn start(source: &str, threads: u32, segment: &Arc<Segment>, _node: Arc<dyn Bell>) -> Kernel {
+    /// Starts the kernel for these actors.
+    pub fn start(registry: &Registry, plan: &Plan, segment: &Arc<Segment>, _node: Arc<dyn Bell>) -> Kernel {
+        let source = ring_kernel::source(registry, segment.shape(), plan).expect("the actors fit the slots");
         let options = TRIAL.with_borrow_mut(|trial| {
             trial.seed = trial.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             Options { pace: Pace::Chance, seed: trial.seed, late_stores: true, start_ns: trial.now_ns }
@@ -83,10 +86,10 @@ impl Kernel {
         let source = TRIAL.with_borrow(|trial| match &trial.planted {
             Some((text, _)) if !source.contains(text) => panic!("the kernel's C++ has no `{text}`"),
             Some((text, instead)) => source.replace(text, instead),
-            None => source.to_owned(),
+            None => source,
         });
         let module = compile(&source).unwrap_or_else(|why| panic!("{why}"));
-        Kernel { launched: Launched::new(module, threads, segment, options), source, over: false }
+        Kernel { launched: Launched::new(module, plan.threads, segment, options), source, over: false }
     }
 
     /// Lets the kernel run for a moment.

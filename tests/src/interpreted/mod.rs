@@ -10,6 +10,11 @@ pub mod seeds;
 #[allow(dead_code)]
 #[path = "../../../kernels/tests/checkpoint/actors.rs"]
 mod actors;
+#[path = "../../../kernels/tests/checkpoint/growing/portable/mod.rs"]
+mod portable;
+#[allow(dead_code)]
+#[path = "../../../kernels/tests/checkpoint/shop.rs"]
+mod shop;
 #[path = "../../../kernels/tests/checkpoint/walks.rs"]
 mod walks;
 #[allow(dead_code)]
@@ -29,6 +34,8 @@ use ringhold_kernels::ring_kernel::relaunch::{self, Due};
 use ringhold_kernels::ring_kernel::{ARENA_BYTES, KERNEL};
 use ringhold_kernels::segment::Segment;
 use ringhold_ptx::{Fault, Machine, Module, Options, Range, aligned};
+use shop::Shop;
+use world::{Engine, Random};
 
 /// The GPU that the code is for.
 pub const ARCHITECTURE: u32 = 90;

@@ -49,6 +49,15 @@ fn kernels_of(seed: u64) -> Choose {
     }
 }
 
+/// Runs the scenarios for values that grow, and returns the number of warp instructions.
+///
+/// # Panics
+/// If a scenario fails.
+pub fn run_growing(seed: u64) -> u64 {
+    let run = || super::portable::run_all(Engine::kernel(1, 1, 32), seed, 50);
+    with_trial(Trial { seed, ..Trial::default() }, run).instructions
+}
+
 /// Runs the actors' walks and broadcasts through full inboxes, cuts, and devices that die and recover from the last cut. Checks the
 /// order, number and results of the messages, and finishes with a graceful stop. `planted` is a text in the kernel's
 /// C++, and its replacement.

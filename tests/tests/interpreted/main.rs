@@ -34,6 +34,14 @@ fn actors_keep_their_order_and_their_number_on_any_schedule() {
     assert_eq!(seeds::run(2, None).instructions, seeds::run(2, None).instructions, "a seed does the same again");
 }
 
+#[test]
+#[ignore = "needs NVRTC"]
+fn values_that_grow_end_as_on_a_cpu() {
+    if has_compiler() {
+        assert!(seeds::run_growing(0) > 1_000_000);
+    }
+}
+
 /// A worker publishes the copy of its part of a cut without a fence.
 #[test]
 #[ignore = "needs NVRTC"]

@@ -1,6 +1,6 @@
 //! The C++ struct `Actor`, over which a device's worker is a template. It runs the handler, and undoes it after a fault.
 
-use super::{defaults, names};
+use super::{defaults, growing, names};
 use crate::ir::{Module, ParamKind, Pass, Ty};
 use crate::layout;
 use crate::undo::Plan;
@@ -34,7 +34,9 @@ impl Spare {
             _ => (share, state_bytes),
         };
         let local_bytes_max = if module.threads_per_actor > 1 { LOCAL_BYTES_MAX_WIDE } else { LOCAL_BYTES_MAX };
-        Spare { askers: layout::askers_max(module, &state), journal_bytes, shadow_bytes, local_bytes_max }
+        // The askers of a state that grows are saved in the heap.
+        let askers = if layout::grows(module, &state) { 0 } else { layout::askers_max(module, &state) };
+        Spare { askers, journal_bytes, shadow_bytes, local_bytes_max }
     }
 
     fn bytes(&self) -> u64 {
@@ -81,7 +83,7 @@ impl Entry {
 }
 
 /// The module's namespace, with its `functions` in it.
-pub fn emit(module: &Module, plan: &Plan, spare: &Spare, functions: &str) -> String {
+pub fn emit(module: &Module, plan: &Plan, spare: &Spare, functions: &str, initial: &[u8]) -> String {
     let namespace = names::namespace(&module.ident);
     let [state, message, reply] =
         [Ty::Struct(module.state), Ty::Enum(module.message), Ty::Enum(module.reply)].map(|ty| names::ty(module, &ty));
@@ -94,7 +96,10 @@ pub fn emit(module: &Module, plan: &Plan, spare: &Spare, functions: &str) -> Str
     let Spare { askers, journal_bytes, shadow_bytes, .. } = spare;
     let (may_overflow, spare_bytes, spare_in_slot) = (*shadow_bytes > 0, spare.bytes(), spare.in_slot_bytes() > 0);
     let run = handler(module, plan).join("\n        ");
-    let defaults: String = defaults::statements(module).iter().map(|line| format!("\n        {line}")).collect();
+    let state_grows = layout::grows(module, &Ty::Struct(module.state));
+    let defaults = if state_grows { Vec::new() } else { defaults::statements(module) };
+    let defaults: String = defaults.iter().map(|line| format!("\n        {line}")).collect();
+    let (of_heap, grows) = growing::actor(module, state_grows.then_some(initial));
     let has_defaults = !defaults.is_empty();
     let Entry { stored, received, parameters, prologue } = Entry::of(module, &state, &message);
     format!(
@@ -116,7 +121,7 @@ typedef rh::Journal<{state}, {journal_bytes}u, {may_overflow}> Journal;
     static constexpr bool has_defaults = {has_defaults};
     RH_FN_MEMBER void write_defaults(rh::u8* state) {{
         (void)state;{defaults}
-    }}
+    }}{of_heap}
     template <class Context>
     RH_FN_MEMBER rh::Fault handle({parameters}, rh::u8* spare) {{{prologue}
         rh::check_context<Message, Reply>(context, context);
@@ -124,13 +129,14 @@ typedef rh::Journal<{state}, {journal_bytes}u, {may_overflow}> Journal;
     }}
 }};
 }}  // namespace {namespace}
-"
+{grows}"
     )
 }
 
 /// The statements of `Actor::handle`.
 fn handler(module: &Module, plan: &Plan) -> Vec<String> {
     let (handle, journals) = (&module.functions[module.handle], plan.has_twin(module.handle));
+    let uses_heap = module.grows_at.is_some();
     let arguments = handle.params.iter().map(|param| match (param.kind, param.pass) {
         (ParamKind::Context, _) => "&context",
         (_, Pass::Value) if handle.locals[param.local.0].ty == Ty::Enum(module.message) => "message",
@@ -138,7 +144,8 @@ fn handler(module: &Module, plan: &Plan) -> Vec<String> {
         _ if handle.locals[param.local.0].ty == Ty::Enum(module.message) => "&message",
         _ => "&state",
     });
-    let arguments: Vec<_> = arguments.chain(journals.then_some("&journal")).collect();
+    let arguments: Vec<_> =
+        arguments.chain(uses_heap.then_some("&context.heap()")).chain(journals.then_some("&journal")).collect();
     let call = format!("{}({})", names::function(module.handle, &handle.ident, journals), arguments.join(", "));
 
     let mut lines = vec!["(void)spare;".to_owned()];
@@ -165,7 +172,14 @@ fn handler(module: &Module, plan: &Plan) -> Vec<String> {
         lines.push(format!("{} kept{number} = {place};", names::constant(module, &kept.ty)));
         undo.push(format!("    {place} = kept{number};"));
     }
-    lines.extend([format!("const rh::Fault fault = {call};"), "if (fault != 0) {".into()]);
+    if uses_heap {
+        lines.push(format!("rh::Fault fault = {call};"));
+        lines
+            .push("if (fault == 0 && context.heap().is_outgrown) fault = rh::excess(rh::Excess::device, line);".into());
+    } else {
+        lines.push(format!("const rh::Fault fault = {call};"));
+    }
+    lines.push("if (fault != 0) {".into());
     lines.extend(undo);
     lines.extend(has_timers.then(|| "    rh::mark_timers(state, message, rh::failed_timers_type);".into()));
     lines.extend(["}".into(), "return fault;".into()]);

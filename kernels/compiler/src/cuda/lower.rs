@@ -9,6 +9,7 @@
 
 mod calls;
 mod flow;
+mod heap;
 mod places;
 mod writes;
 
@@ -25,10 +26,11 @@ use crate::undo::Plan;
 
 /// Emits the module's functions, and their journaling twins.
 pub fn emit(module: &Module, plan: &Plan) -> String {
+    let heap = &crate::heap::Plan::of_actor(module);
     let both = outlining::of(module).into_iter().enumerate().flat_map(|(id, is_outlined)| {
         let twin =
-            plan.has_twin(id).then(|| Lower { undo: Some(plan), ..Lower::new(module, id) }.function(is_outlined));
-        [Lower::new(module, id).function(is_outlined)].into_iter().chain(twin)
+            plan.has_twin(id).then(|| Lower { undo: Some(plan), ..Lower::new(module, heap, id) }.function(is_outlined));
+        [Lower::new(module, heap, id).function(is_outlined)].into_iter().chain(twin)
     });
     both.collect()
 }
@@ -74,6 +76,7 @@ enum Operand<'a> {
 
 pub struct Lower<'a> {
     module: &'a Module,
+    heap: &'a crate::heap::Plan,
     pub function: &'a Function,
     pub id: usize,
     lines: Vec<String>,
@@ -91,9 +94,10 @@ pub struct Lower<'a> {
 }
 
 impl<'a> Lower<'a> {
-    fn new(module: &'a Module, id: usize) -> Lower<'a> {
+    fn new(module: &'a Module, heap: &'a crate::heap::Plan, id: usize) -> Lower<'a> {
         Lower {
             module,
+            heap,
             function: &module.functions[id],
             id,
             lines: Vec::new(),
@@ -124,9 +128,13 @@ impl<'a> Lower<'a> {
                 (_, Pass::RefMut) => params.push(format!("{ty}* {name}")),
             }
         }
+        if self.module.grows_at.is_some() {
+            params.push("rh::Heap* heap".into());
+        }
         if self.undo.is_some() {
             params.push("Journal* journal".into());
         }
+        function.params.iter().for_each(|param| self.own_buffers(param.local));
         if let Some(value) = self.block(&function.body) {
             self.return_value(value);
         }
@@ -265,6 +273,12 @@ impl<'a> Lower<'a> {
     // ---- Expressions.
 
     fn expr(&mut self, expr: &Expr) -> Option<Value> {
+        let value = self.shallow(expr)?;
+        Some(if self.heap.copies(expr) { self.deep_copy(value, expr) } else { value })
+    }
+
+    /// Lowers an expression, whose value may share buffers with a place.
+    fn shallow(&mut self, expr: &Expr) -> Option<Value> {
         let ty = &expr.ty;
         self.save_before(expr);
         Some(match &expr.kind {
@@ -364,14 +378,15 @@ impl<'a> Lower<'a> {
             ExprKind::Call { function, arguments } => {
                 self.call(*function, arguments, self.undo.is_some_and(|plan| plan.calls_twin(expr)))?
             }
+            ExprKind::Builtin(Builtin::Heap(op), arguments) => self.heap_operation(*op, arguments, expr)?,
             ExprKind::Builtin(builtin, arguments) => self.builtin(*builtin, arguments, expr)?,
             ExprKind::If { condition, then, otherwise } => self.branch(condition, then, otherwise.as_deref(), ty)?,
             ExprKind::Match { subject, arms } => self.select(subject, arms, ty)?,
             ExprKind::Block(block) => self.block(block)?,
-            ExprKind::Loop { label, body } => self.endless(*label, body, ty)?,
-            ExprKind::While { label, condition, body } => self.while_loop(*label, condition, body)?,
+            ExprKind::Loop { label, body } => self.endless(*label, body, expr)?,
+            ExprKind::While { label, condition, body } => self.while_loop(*label, condition, body, expr)?,
             ExprKind::For { label, local, from, to, inclusive, reversed, body } => {
-                self.for_loop(*label, *local, [&**from, to], (*inclusive, *reversed), body)?
+                self.for_loop(*label, *local, [&**from, to], (*inclusive, *reversed), body, expr)?
             }
             ExprKind::Threads(threads) => self.threads(threads)?,
             ExprKind::Break { label, value } => {

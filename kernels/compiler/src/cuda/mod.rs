@@ -6,6 +6,7 @@
 
 mod actor;
 mod defaults;
+mod growing;
 mod lower;
 mod names;
 mod outlining;
@@ -18,7 +19,6 @@ use crate::undo::{Plan, Target};
 
 /// The C++ of a module. Every registered module's types come before any module's functions, because a function may send another
 /// module's message.
-#[derive(Default)]
 pub struct Source {
     /// The declarations of the module's types.
     pub types: String,
@@ -28,10 +28,15 @@ pub struct Source {
     pub slot_spare_bytes: u64,
 }
 
-/// Emits an actor module as CUDA C++.
+/// Emits an actor module as CUDA C++. Its state must not grow.
 pub fn emit(module: &Module) -> Source {
+    emit_growing(module, &[])
+}
+
+/// Like [`emit`], for any module. If its state grows, `initial` is that of a new actor, packed.
+pub fn emit_growing(module: &Module, initial: &[u8]) -> Source {
     let plan = Plan::of_actor(module, Target::Device);
     let spare = actor::Spare::of(module, &plan);
-    let functions = actor::emit(module, &plan, &spare, &lower::emit(module, &plan));
+    let functions = actor::emit(module, &plan, &spare, &lower::emit(module, &plan), initial);
     Source { types: types::emit(module), functions, slot_spare_bytes: spare.in_slot_bytes() }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::names;
+use super::{growing, names};
 use crate::ir::{Field, Module, Ty, Variant};
 use crate::layout;
 use crate::native::{plain_name, type_number};
@@ -23,6 +23,7 @@ pub fn emit(module: &Module) -> String {
         declare(&mut text, module, &ty, &mut declared);
     }
     line(&mut text, format!("}}  // namespace {namespace}"));
+    text.push_str(&growing::marks(module));
     text
 }
 
@@ -38,7 +39,10 @@ fn declare(text: &mut String, module: &Module, ty: &Ty, declared: &mut Vec<Ty>) 
     match ty {
         Ty::Struct(id) => {
             module.structs[*id].fields.iter().for_each(|field| declare(text, module, &field.ty, declared));
-            structure(text, module, *id);
+            match growing::handle(module, *id) {
+                Some(handle) => text.push_str(&handle),
+                None => structure(text, module, *id),
+            }
         }
         Ty::Enum(id) => {
             let fields = module.enums[*id].variants.iter().flat_map(|variant| &variant.fields);
@@ -47,6 +51,7 @@ fn declare(text: &mut String, module: &Module, ty: &Ty, declared: &mut Vec<Ty>) 
         }
         _ => {}
     }
+    text.push_str(&growing::walk(module, ty));
 }
 
 fn line(text: &mut String, line: String) {
@@ -80,21 +85,26 @@ fn structure(text: &mut String, module: &Module, id: usize) {
     if layout::has_references(module, &Ty::Struct(id)) {
         return;
     }
-    line(text, format!("RH_FN void store(rh::u8* to, const {name}& from) {{"));
-    for (field, offset) in definition.fields.iter().zip(&fields.offsets) {
-        store(text, "    ", "", field, *offset);
+    if !layout::grows(module, &Ty::Struct(id)) {
+        store_and_load_struct(text, &name, &definition.fields, &fields.offsets);
     }
-    line(text, "}".into());
-    line(text, format!("RH_FN bool load({name}& to, const rh::u8* from) {{"));
-    let loads: Vec<_> =
-        definition.fields.iter().zip(&fields.offsets).map(|(field, offset)| load("", field, *offset)).collect();
-    line(text, format!("    return {};", loads.join(" && ")));
-    line(text, "}".into());
     if layout::has_askers(module, &Ty::Struct(id)) {
         line(text, format!("template <class F> RH_FN void each_asker(const {name}& from, const F& see) {{"));
         each_asker(text, "    ", "", module, &definition.fields);
         line(text, "}".into());
     }
+}
+
+fn store_and_load_struct(text: &mut String, name: &str, fields: &[Field], offsets: &[u64]) {
+    line(text, format!("RH_FN void store(rh::u8* to, const {name}& from) {{"));
+    for (field, offset) in fields.iter().zip(offsets) {
+        store(text, "    ", "", field, *offset);
+    }
+    line(text, "}".into());
+    line(text, format!("RH_FN bool load({name}& to, const rh::u8* from) {{"));
+    let loads: Vec<_> = fields.iter().zip(offsets).map(|(field, offset)| load("", field, *offset)).collect();
+    line(text, format!("    return {};", loads.join(" && ")));
+    line(text, "}".into());
 }
 
 /// Visits the askers in fields.
@@ -155,9 +165,26 @@ fn enumeration(text: &mut String, module: &Module, id: usize) {
     if layout::has_references(module, &Ty::Enum(id)) {
         return;
     }
+    if !layout::grows(module, &Ty::Enum(id)) {
+        store_and_load_enum(text, module, id, &name, &offsets);
+    }
+    if layout::has_askers(module, &Ty::Enum(id)) {
+        line(text, format!("template <class F> RH_FN void each_asker(const {name}& from, const F& see) {{"));
+        for (tag, variant) in definition.variants.iter().enumerate() {
+            let member = format!("{}.", names::variant(&variant.ident));
+            line(text, format!("    if (from.tag == {tag}u) {{"));
+            each_asker(text, "        ", &member, module, &variant.fields);
+            line(text, "    }".into());
+        }
+        line(text, "}".into());
+    }
+}
+
+fn store_and_load_enum(text: &mut String, module: &Module, id: usize, name: &str, offsets: &[Vec<u64>]) {
+    let definition = &module.enums[id];
     line(text, format!("RH_FN void store(rh::u8* to, const {name}& from) {{"));
     line(text, "    rh::store(to, from.tag);".into());
-    for (tag, (variant, offsets)) in definition.variants.iter().zip(&offsets).enumerate() {
+    for (tag, (variant, offsets)) in definition.variants.iter().zip(offsets).enumerate() {
         if !variant.fields.is_empty() {
             line(text, format!("    if (from.tag == {tag}u) {{"));
             let member = format!("{}.", names::variant(&variant.ident));
@@ -171,21 +198,11 @@ fn enumeration(text: &mut String, module: &Module, id: usize) {
     line(text, format!("RH_FN bool load({name}& to, const rh::u8* from) {{"));
     let is_scalar = |field: &Field| matches!(field.ty, Ty::Int(_) | Ty::Float(_) | Ty::Bool);
     if id == module.message && definition.variants.iter().flat_map(|variant| &variant.fields).all(is_scalar) {
-        load_at_once(text, &name, &definition.variants, &offsets);
+        load_at_once(text, name, &definition.variants, offsets);
     } else {
-        load_by_variant(text, &definition.variants, &offsets);
+        load_by_variant(text, &definition.variants, offsets);
     }
     line(text, "}".into());
-    if layout::has_askers(module, &Ty::Enum(id)) {
-        line(text, format!("template <class F> RH_FN void each_asker(const {name}& from, const F& see) {{"));
-        for (tag, variant) in definition.variants.iter().enumerate() {
-            let member = format!("{}.", names::variant(&variant.ident));
-            line(text, format!("    if (from.tag == {tag}u) {{"));
-            each_asker(text, "        ", &member, module, &variant.fields);
-            line(text, "    }".into());
-        }
-        line(text, "}".into());
-    }
 }
 
 /// The body of an enum's `load`.

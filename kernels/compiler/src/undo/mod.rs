@@ -12,7 +12,7 @@
 //! ignores places outside the state.
 //!
 //! A module with types that grow saves every write. The worker may undo its run after the handler has returned, and a local may own a
-//! buffer that the state had before.
+//! buffer that the state had before. A device runs on a copy of a state that grows, and then saves nothing.
 
 mod hoists;
 mod needs;
@@ -65,6 +65,7 @@ pub struct Plan<'m> {
     pub kept: Vec<Kept<'m>>,
     /// Whether a fault may follow a send, a reply or an event. Most handlers compute first, and then need no marks in the outbox.
     pub undoes_effects: bool,
+    saves_all: bool,
     hoists: Hoists,
     marks: Marks,
 }
@@ -74,7 +75,8 @@ impl<'m> Plan<'m> {
     pub fn of_actor(module: &'m Module, target: Target) -> Plan<'m> {
         if module.grows_at.is_some() {
             let (hoists, marks) = Default::default();
-            return Plan { module, kept: Vec::new(), undoes_effects: true, hoists, marks };
+            let saves_all = target == Target::Native || !layout::grows(module, &Ty::Struct(module.state));
+            return Plan { module, kept: Vec::new(), undoes_effects: true, saves_all, hoists, marks };
         }
         let hoists = Hoists::of(module, target);
         let run = |kept: &[Path]| {
@@ -84,7 +86,14 @@ impl<'m> Plan<'m> {
         };
         let kept = smallest(module, run(&[]).0);
         let (_, undoes_effects, marks) = run(&kept);
-        Plan { module, kept: kept.iter().map(|path| resolve(module, path)).collect(), undoes_effects, hoists, marks }
+        Plan {
+            module,
+            kept: kept.iter().map(|path| resolve(module, path)).collect(),
+            undoes_effects,
+            saves_all: false,
+            hoists,
+            marks,
+        }
     }
 
     /// Plans for a shared module, which does not know its callers: any reference may be into a state, and a fault may follow.
@@ -95,26 +104,22 @@ impl<'m> Plan<'m> {
             needs.of_function(function, &Origin::state().somewhere_inside(), true);
         }
         let marks = needs.marks;
-        Plan { module, kept: Vec::new(), undoes_effects: true, hoists, marks }
-    }
-
-    fn saves_all(&self) -> bool {
-        self.module.grows_at.is_some()
+        Plan { module, kept: Vec::new(), undoes_effects: true, saves_all: module.grows_at.is_some(), hoists, marks }
     }
 
     pub fn has_twin(&self, function: usize) -> bool {
-        self.saves_all() || self.marks.twins.contains(&function)
+        self.saves_all || self.marks.twins.contains(&function)
     }
 
     /// Whether a twin saves this place before it writes it.
     pub fn saves(&self, place: &Place) -> bool {
         let is_in_buffer = || place.projections.iter().any(|step| matches!(step, Projection::Index { length: 0, .. }));
-        self.saves_all() && (place.deref || is_in_buffer()) || self.marks.writes.contains(&std::ptr::from_ref(place))
+        self.saves_all && (place.deref || is_in_buffer()) || self.marks.writes.contains(&std::ptr::from_ref(place))
     }
 
     /// Whether a twin's call goes to a twin.
     pub fn calls_twin(&self, call: &Expr) -> bool {
-        self.saves_all() || self.marks.calls.contains(&std::ptr::from_ref(call))
+        self.saves_all || self.marks.calls.contains(&std::ptr::from_ref(call))
     }
 
     /// Returns the places that a twin saves before this expression. Only loops have any.

@@ -31,6 +31,7 @@ mod values;
 use ringhold_actor::cause::{Causes, Site};
 use ringhold_actor::registry::HeapUse;
 use ringhold_actor::schema::growing::Widths;
+use ringhold_actor::schema::packed::Packing;
 use ringhold_actor::untyped::{Askers, Layout};
 use ringhold_compiler::ir::{Field, Module, Ty};
 use ringhold_compiler::native::{line, plain_name};
@@ -94,8 +95,8 @@ pub fn compile(file: &File, declared: &[Declared], processor: Processor, problem
         let stack_bytes = large::stack_bytes(module).max(frames_bytes.unwrap_or(0));
         limits::check_stack(module, stack_bytes, problems);
         let handler_line = module.reported_line(line(module.functions[module.handle].ident.span()));
-        let heap = module.grows_at.map(|_| HeapUse { handler_line, code_hash: file.code_hash(module) });
-        let source = if heap.is_some() { cuda::Source::default() } else { cuda::emit(module) };
+        let heap = module.grows_at.map(|_| HeapUse { handler_line });
+        let source = cuda::emit_growing(module, Packing::of(&declared.schema.state).initial().unwrap_or_default());
         types.push(CompiledType {
             schema: declared.schema.clone(),
             version: module.version,

@@ -2,73 +2,32 @@
 
 mod language;
 mod limits;
-mod model;
+mod portable;
 
-use std::sync::Arc;
-
-use ringhold_actor::id::FullKey;
-use ringhold_actor::json::{self, TypeNames};
-use ringhold_actor::registry::{ActorType, Registry};
-use ringhold_actor::schema::packed::payload;
 use serde_json::{Value, json};
 
 use super::shop::Shop;
 use super::*;
 
-fn compile(source: &str) -> Arc<Registry> {
-    let (_, program) = ringhold_source::compile(source).unwrap_or_else(|refusal| {
-        let explained =
-            refusal.problems.iter().map(|problem| format!("{}\n{}", problem.message, problem.excerpt(source)));
-        panic!("{}", explained.collect::<String>())
-    });
-    let mut registry = Registry::new();
-    // SAFETY: this process has compiled it.
-    unsafe { program.register(&mut registry) }.unwrap();
-    Arc::new(registry)
-}
-
 fn start(source: &str) -> Shop {
-    Shop::with(compile(source), Engine::Cpu { workers: 1 }, &[])
+    Shop::with(portable::compile(source), portable::CPU, &[])
 }
 
-/// These methods address the first type of the file.
-impl Shop {
-    fn first_type(&self) -> &ActorType {
-        &self.registry.types()[0]
+#[test]
+fn the_portable_scenarios_pass_on_a_cpu() {
+    for seed in 0..3 {
+        portable::run_all(portable::CPU, seed, 400);
     }
+}
 
-    fn key(&self, key: u64) -> FullKey {
-        self.first_type().schema.key_type().parse(&key.to_string()).unwrap()
-    }
+#[test]
+#[ignore = "compiles a kernel"]
+fn the_portable_scenarios_pass_in_the_ring_kernel() {
+    portable::run_all(Engine::kernel(1, 1, 32), 0, 400);
+}
 
-    fn send_json(&mut self, kind: Kind, key: u64, message: &Value) {
-        let (of, key) = (self.first_type(), self.key(key));
-        let mut plain = json::to_bytes(&of.schema.message, message, &TypeNames::default()).unwrap();
-        if kind != Kind::Every {
-            key.write(&of.schema.message, &mut plain);
-        }
-        self.push(kind, ActorId::new(of.type_id, key.key), &payload::packed(&of.schema.message, plain));
-    }
-
-    /// Returns the reply, or the reason for an error.
-    fn ask_json(&mut self, key: u64, message: &Value) -> Result<Value, Reason> {
-        self.output.clear();
-        self.send_json(Kind::Ask, key, message);
-        self.settle();
-        let is_answer = |header: &Header| header.is(Kind::Reply) && !header.is_handed_on() || header.is(Kind::Error);
-        let (header, payload) = self.output.iter().find(|(header, _)| is_answer(header)).expect("an answer");
-        if header.is(Kind::Error) {
-            return Err(header.reason().unwrap());
-        }
-        let of = &self.first_type().schema.reply;
-        Ok(json::from_bytes(of, &payload::unpack(of, payload).unwrap(), &TypeNames::default()).unwrap())
-    }
-
-    /// Returns a state as a cut has it, or null.
-    fn state_json(&mut self, key: u64) -> Value {
-        let id = (self.first_type().type_id.of_tenant(self.tenant).0, self.key(key).key.0);
-        let state = self.actors().remove(&id);
-        let of = &self.first_type().schema.state;
-        state.map_or(Value::Null, |(.., state)| json::from_bytes(of, &state, &TypeNames::default()).unwrap())
-    }
+#[test]
+#[ignore = "compiles a kernel"]
+fn the_portable_scenarios_pass_in_a_kernel_that_returns() {
+    portable::run_all(Engine::kernel(1, 1, 32).with_full_inboxes().returning(), 1, 100);
 }

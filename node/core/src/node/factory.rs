@@ -255,7 +255,9 @@ impl NewDevice {
 pub(super) fn check_fits(registry: &Registry, kind: DeviceKind) -> Result<(), TooLarge> {
     match kind {
         DeviceKind::Auto | DeviceKind::Cpu => Ok(()),
-        DeviceKind::Cuda | DeviceKind::Emulated => registry.check_slots(PLAIN_BYTES_MAX),
+        DeviceKind::Cuda | DeviceKind::Emulated => {
+            registry.check_capacities().and(registry.check_slots(PLAIN_BYTES_MAX))
+        }
     }
 }
 

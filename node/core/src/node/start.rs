@@ -285,7 +285,7 @@ fn plan_devices(
     storage: &Storage,
 ) -> Result<Vec<Planned>, Error> {
     let mut wanted = config.devices.clone();
-    // A GPU cannot run values that grow.
+    // See `Registry::check_capacities`.
     for device in
         wanted.0.iter_mut().filter(|device| device.kind == config::DeviceKind::Auto && registry.growing().is_some())
     {

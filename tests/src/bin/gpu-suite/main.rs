@@ -9,6 +9,7 @@
 mod actors;
 mod correctness;
 mod evidence;
+mod growing;
 mod latency;
 mod machine;
 mod nodes;

@@ -12,7 +12,7 @@ use ringhold::gpu_check::{self, Failed};
 
 use super::machine::Machine;
 use super::report::{Outcome, Report};
-use super::{Suite, Which, correctness, evidence, latency, nodes, place, programs, speed};
+use super::{Suite, Which, correctness, evidence, growing, latency, nodes, place, programs, speed};
 
 /// The results of a step: a description, and figures.
 pub type Found = Result<(String, Vec<Figure>), Failed>;
@@ -44,7 +44,7 @@ const CEILINGS: &str = "the machine's ceilings";
 
 /// The most valuable steps come first, because GPU time is short: whether the kernel runs correctly, then the five main
 /// figures, then the rest of its speed, then the steps that are slow or need whole nodes. The report has the figures in this order.
-const STEPS: [Step; 30] = [
+const STEPS: [Step; 32] = [
     step!(check "where the GPU is", 30, place::is_known),
     step!(check "compile the ring kernels", 120, correctness::compile),
     step!(check "shipped actors equal to native", 90, correctness::shipped_are_native),
@@ -71,6 +71,8 @@ const STEPS: [Step; 30] = [
     step!(measure "bytes of an idle actor", 60, speed::idle),
     step!(measure "compile and start time", 120, speed::compile_and_start),
     step!(check "random programs equal to native", 240, programs::are_native),
+    step!(check "growing values equal to the CPU's", 240, growing::equal_the_cpus),
+    step!(measure "growing carts beside declared ones", 120, growing::carts::measure),
     step!(check "wide actor of 32 threads", 90, correctness::row_is_native),
     step!(check "wide actor of 1024 threads", 90, correctness::slab_is_native),
     step!(check "two devices", 120, nodes::two_devices),

@@ -42,11 +42,15 @@ pub enum Excess {
     State,
     /// The node's spare memory.
     Memory,
+    /// A ring kernel's heap, its limit for a state, or its slots.
+    Device,
 }
 
 impl Excess {
     pub fn from_check(check: u8) -> Option<Excess> {
-        [Excess::Heap, Excess::Output, Excess::State, Excess::Memory].into_iter().find(|it| *it as u8 == check)
+        [Excess::Heap, Excess::Output, Excess::State, Excess::Memory, Excess::Device]
+            .into_iter()
+            .find(|it| *it as u8 == check)
     }
 
     pub fn reason(self) -> Reason {
@@ -59,6 +63,7 @@ impl Excess {
             Excess::Output => "a message, a reply or an event has more than 1,000,000 bytes",
             Excess::State => "the state would take more than 16 MiB",
             Excess::Memory => "the node is out of memory",
+            Excess::Device => "its texts and collections are too large for this GPU",
         }
     }
 }

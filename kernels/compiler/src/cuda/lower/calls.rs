@@ -89,6 +89,7 @@ impl Lower<'_> {
         let mut texts = texts(&values);
         // A unit has no parameter in C++.
         texts.retain(|text| !text.is_empty());
+        texts.extend(self.module.grows_at.map(|_| "heap".to_owned()));
         texts.extend(to_twin.then(|| "journal".to_owned()));
         let name = names::function(id, &function.ident, to_twin);
         let has_result = function.result != Ty::Unit;
@@ -210,7 +211,7 @@ impl Lower<'_> {
             IsInfinite => "is_infinite",
             ToBits => "to_bits",
             FromBits => "from_bits",
-            Heap(_) => unreachable!("a type that grows has no device code"),
+            Heap(_) => unreachable!("it is lowered as a heap operation"),
         };
         Some(apply(function, &self.fitting(function, values, arguments.iter().map(|argument| &argument.ty), whole)))
     }

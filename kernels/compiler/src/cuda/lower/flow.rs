@@ -196,9 +196,11 @@ impl Lower<'_> {
             for bind in &alternative.binds {
                 let info = &self.function.locals[bind.local.0];
                 if info.ty != Ty::Unit {
-                    let ty = if info.mutable { self.ty(&info.ty) } else { names::constant(self.module, &info.ty) };
+                    let is_written = info.mutable || self.heap.copies_local(info);
+                    let ty = if is_written { self.ty(&info.ty) } else { names::constant(self.module, &info.ty) };
                     let (name, from) = (self.local(bind.local), self.bound(bind));
                     self.put(format!("{ty} {name} = {from};"));
+                    self.own_buffers(bind.local);
                 }
             }
             return;
@@ -236,6 +238,7 @@ impl Lower<'_> {
         for bind in &alternative.binds {
             let (name, from) = (self.local(bind.local), self.bound(bind));
             self.put(format!("{name} = {from};"));
+            self.own_buffers(bind.local);
         }
     }
 
@@ -269,14 +272,14 @@ impl Lower<'_> {
         (written, around)
     }
 
-    pub(super) fn endless(&mut self, label: u32, body: &Block, ty: &Ty) -> Option<Value> {
-        let result = self.result(ty);
+    pub(super) fn endless(&mut self, label: u32, body: &Block, whole: &Expr) -> Option<Value> {
+        let result = self.result(&whole.ty);
         let ((lines, _), around) = self.around(label, result.clone(), |inner| inner.nested(|inner| inner.block(body)));
-        self.put_loop("while (true) {", lines, &around);
+        self.put_loop("while (true) {", lines, &around, whole);
         around.has_break.then(|| Value::stable(result.unwrap_or_default()))
     }
 
-    pub(super) fn while_loop(&mut self, label: u32, condition: &Expr, body: &Block) -> Option<Value> {
+    pub(super) fn while_loop(&mut self, label: u32, condition: &Expr, body: &Block, whole: &Expr) -> Option<Value> {
         // The condition is inside the C++ loop too, so a `break` in it must leave an outer loop by its label.
         let (((condition_lines, condition), (lines, _)), around) = self.around(label, None, |inner| {
             let condition = inner.nested(|inner| inner.expr(condition));
@@ -289,12 +292,12 @@ impl Lower<'_> {
             return None;
         };
         if is_quiet(&condition_lines) {
-            self.put_loop(&format!("while ({}) {{", condition.text), lines, &around);
+            self.put_loop(&format!("while ({}) {{", condition.text), lines, &around, whole);
         } else {
-            let mut whole = condition_lines;
-            whole.push(format!("{:w$}if (!({})) break;", "", condition.text, w = self.indent * 4 + 4));
-            whole.extend(lines);
-            self.put_loop("while (true) {", whole, &around);
+            let mut all = condition_lines;
+            all.push(format!("{:w$}if (!({})) break;", "", condition.text, w = self.indent * 4 + 4));
+            all.extend(lines);
+            self.put_loop("while (true) {", all, &around, whole);
         }
         Some(Value::unit())
     }
@@ -306,6 +309,7 @@ impl Lower<'_> {
         bounds: [&Expr; 2],
         (inclusive, reversed): (bool, bool),
         body: &Block,
+        whole: &Expr,
     ) -> Option<Value> {
         let bound_type = &bounds[0].ty;
         let ty = self.ty(bound_type);
@@ -349,13 +353,19 @@ impl Lower<'_> {
         } else {
             format!("for ({ty} {count} = first{number}; rh::lt({count}, {end}); {count} = rh::add({count}, {one})) {{")
         };
-        self.put_loop(&head, lines, &around);
+        self.put_loop(&head, lines, &around, whole);
         Some(Value::unit())
     }
 
     /// Writes a loop, with labels where an inner loop leaves or repeats it.
-    pub(super) fn put_loop(&mut self, head: &str, lines: Vec<String>, around: &EnclosingLoop) {
-        self.put(head);
+    fn put_loop(&mut self, head: &str, lines: Vec<String>, around: &EnclosingLoop, whole: &Expr) {
+        if self.heap.releases(whole) {
+            self.put(format!("rh::u8* const mark{} = heap->top;", around.number));
+            self.put(head);
+            self.put(format!("    heap->release(mark{});", around.number));
+        } else {
+            self.put(head);
+        }
         if around.continues_from_inside {
             self.put("    {");
             self.lines.extend(lines);

@@ -1,5 +1,6 @@
 //! Places as C++: their indexes are evaluated and checked first.
 
+use super::heap::Item;
 use super::*;
 
 impl Lower<'_> {
@@ -7,8 +8,20 @@ impl Lower<'_> {
     pub(super) fn place(&mut self, place: &Place) -> Option<Value> {
         let root = self.local(place.root);
         let mut text = if place.deref { format!("(*{root})") } else { root.clone() };
+        // A later index may still change a buffer, so its item is found last.
+        let mut items = Vec::new();
         for (position, projection) in place.projections.iter().enumerate() {
             match projection {
+                Projection::Field { index, .. }
+                    if let Some(Projection::Index { index: slot, length: 0, span, inside }) =
+                        place.projections.get(position + 1) =>
+                {
+                    let value = self.expr(slot)?;
+                    let (slot, name) = (self.hold(value, &slot.ty).text, format!("t{}", self.number()));
+                    let handle = std::mem::replace(&mut text, format!("(*{name})"));
+                    items.push(Item { name, handle, column: *index, slot, line: (!inside).then(|| line(*span)) });
+                }
+                Projection::Index { length: 0, .. } => {}
                 Projection::Field { id, index } => {
                     let field = names::field(&self.module.structs[*id].fields[*index].ident);
                     text = match position {
@@ -28,7 +41,9 @@ impl Lower<'_> {
                 }
             }
         }
-        Some(Value { text, stable: !place.deref && !self.function.locals[place.root.0].mutable })
+        let stable = items.is_empty() && !place.deref && !self.function.locals[place.root.0].mutable;
+        items.into_iter().for_each(|item| self.find_item(item));
+        Some(Value { text, stable })
     }
 
     pub(super) fn index(&mut self, index: &Expr, length: u32, line: u32) -> Option<String> {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::large::{self, InPlace, Piece};
+use crate::layout;
 
 impl Lower<'_> {
     /// Saves the places that a loop is going to write.
@@ -20,7 +21,10 @@ impl Lower<'_> {
     }
 
     pub(super) fn assign(&mut self, place: &Place, value: &Expr) -> Option<Value> {
-        if let Some(InPlace { values, piece }) = InPlace::of(self.module, value, true) {
+        // A value that grows may need a copy of its buffers.
+        if let Some(InPlace { values, piece }) = InPlace::of(self.module, value, true)
+            && !layout::grows(self.module, &value.ty)
+        {
             // They may read the value that is about to be overwritten.
             let mut held = Vec::new();
             for value in values {

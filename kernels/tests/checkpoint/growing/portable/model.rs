@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
 
-const SOURCE: &str = r#"
+pub const SOURCE: &str = r#"
 #[ringhold::actor(key = Text<12>)]
 pub mod store {
     pub struct Item { pub name: String, pub marks: List<u16> }
@@ -212,12 +212,12 @@ impl Model {
     }
 }
 
-fn play(shop: &mut Shop, models: &mut [Model; 3], seed: u64) {
+fn play(shop: &mut Shop, models: &mut [Model; 3], seed: u64, steps: u32, ops_max: u32) {
     let random = &mut Random(seed);
-    for step in 0..400 {
+    for step in 0..steps {
         let key = random.below(3);
         let mut model = models[key as usize].clone();
-        let count = [1, 1, 3, 20, 150][random.below(5) as usize];
+        let count = [1, 1, 3, 20, ops_max][random.below(5) as usize];
         let mut ops: Vec<Value> = (0..count).map(|_| model.step(random)).collect();
         let faults = random.below(5) == 0;
         ops.extend(faults.then(|| json!("Fault")));
@@ -239,25 +239,24 @@ fn play(shop: &mut Shop, models: &mut [Model; 3], seed: u64) {
     }
 }
 
-#[test]
-fn open_packed_and_restored_actors_match_the_model() {
-    let registry = compile(SOURCE);
-    for seed in 0..3 {
-        let start = |records: &[u8]| Shop::with(registry.clone(), Engine::Cpu { workers: 1 }, records);
-        let [mut open, mut packed] = [(); 2].map(|()| start(&[]));
-        // This quota leaves no room for an arena.
-        for shop in [&mut open, &mut packed] {
-            shop.tenant = ringhold_actor::tenant::Tenant(1);
-        }
-        packed.device.segment.limit_tenant(packed.tenant, u64::MAX, 150_000);
-        let [mut models, mut same] = <[[Model; 3]; 2]>::default();
-        play(&mut open, &mut models, seed);
-        play(&mut packed, &mut same, seed);
-        assert!(open.actors() == packed.actors(), "seed {seed}");
+pub fn packed_and_restored_actors_match_the_model(engine: Engine, seed: u64, steps: u32) {
+    let start = |engine, records: &[u8]| {
+        let mut shop = start(engine, records);
+        shop.address("store");
+        shop.tenant = Tenant(1);
+        shop
+    };
+    let [mut open, mut packed] = [start(CPU, &[]), start(engine, &[])];
+    // On a CPU, this quota leaves no room for an arena.
+    packed.device.segment.limit_tenant(packed.tenant, u64::MAX, 150_000);
+    let [mut models, mut same] = <[[Model; 3]; 2]>::default();
+    let ops_max = if is_cpu(engine) { 150 } else { 80 };
+    play(&mut open, &mut models, seed, steps, ops_max);
+    play(&mut packed, &mut same, seed, steps, ops_max);
+    assert!(open.actors() == packed.actors(), "seed {seed}");
+    drop(packed);
 
-        let mut restored = start(&open.cut());
-        restored.tenant = open.tenant;
-        restored.device.segment.node().spare_bytes.store(1 << 30, Relaxed);
-        play(&mut restored, &mut models, seed + 10);
-    }
+    let mut restored = start(engine, &open.cut());
+    restored.device.segment.node().spare_bytes.store(1 << 30, Relaxed);
+    play(&mut restored, &mut models, seed + 10, steps, ops_max);
 }

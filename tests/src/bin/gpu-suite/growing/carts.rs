@@ -1,0 +1,99 @@
+//! Measures a shopping cart that grows, beside the same cart with declared capacities.
+
+use std::time::Instant;
+
+use ringhold::gpu_check::device::Device;
+use ringhold::gpu_check::figure::{Figure, Measured, RATES};
+use ringhold::gpu_check::kernel::{Kernel, Sizes};
+use ringhold::gpu_check::{Failed, expect, failed};
+use ringhold_actor::id::{ActorId, Key};
+use ringhold_actor::json::{self, TypeNames};
+use ringhold_actor::message::Kind;
+use ringhold_actor::registry::{ActorType, Registry};
+use ringhold_actor::schema::packed::payload;
+use ringhold_kernels::ring_kernel::THREADS_MIN;
+use serde_json::json;
+
+use crate::Suite;
+
+/// Each cart's name, and the types of its text and its lines.
+const CARTS: [(&str, &str, &str); 2] =
+    [("growing", "String", "Dict<String, Line>"), ("declared", "Text<32>", "Map<Text<32>, Line, 64>")];
+const SKUS: [&str; 3] = ["tea-green-250", "mug-blue", "spoon-steel-small"];
+const ROUNDS: u64 = 9;
+const ASKS: u64 = 2_000;
+
+fn registry() -> Result<Registry, Failed> {
+    let module = |(name, text, lines)| {
+        format!(
+            "#[ringhold::actor] pub mod {name} {{
+                pub struct Line {{ pub count: u64, pub cents: u64 }}
+                pub struct State {{ pub lines: {lines} }}
+                pub enum Message {{ Add {{ sku: {text}, cents: u64 }} }}
+                pub enum Reply {{ Count {{ count: u64 }} }}
+                pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {{
+                    let Message::Add {{ sku, cents }} = message;
+                    let count = state.lines.get(&sku).map_or(1, |line| line.count + 1);
+                    let _ = state.lines.insert(sku, Line {{ count, cents }});
+                    if cents == 0 {{ ctx.reply(Reply::Count {{ count }}); }}
+                }}
+            }}"
+        )
+    };
+    let (_, program) = ringhold_source::compile(&CARTS.map(module).concat()).map_err(|why| format!("{why:?}"))?;
+    let mut registry = Registry::new();
+    // SAFETY: this process has compiled it.
+    unsafe { program.register(&mut registry) }.map_err(failed)?;
+    Ok(registry)
+}
+
+pub fn measure(suite: &Suite) -> Measured {
+    let sizes = Sizes { threads: suite.size(32, THREADS_MIN), ..suite.usual() };
+    let (kernel, types) = (suite.machine.compile(registry()?, sizes, &suite.folder)?, registry()?);
+    let figures = types.types().iter().map(|of| measure_type(&kernel, of, suite.many_actors()));
+    Ok(figures.collect::<Result<Vec<_>, _>>()?.concat())
+}
+
+fn measure_type(kernel: &Kernel, of: &ActorType, carts: u64) -> Measured {
+    let add = |sku: &str, cents: u64| {
+        let plain =
+            json::to_bytes(&of.schema.message, &json!({"Add": {"sku": sku, "cents": cents}}), &TypeNames::default());
+        plain.map(|plain| payload::packed(&of.schema.message, plain)).map_err(failed)
+    };
+    let cart = |key| ActorId::new(of.type_id, Key(key));
+    let mut device = Device::start(kernel)?;
+    device.quiet()?;
+    let (empty_bytes, mut rates) = (device.sum(|r| r.table_bytes), Vec::new());
+    for sku in SKUS.iter().cycle().take(SKUS.len() * (1 + ROUNDS as usize / SKUS.len())) {
+        let (message, began) = (add(sku, 250)?, Instant::now());
+        (0..carts).try_for_each(|key| device.push(Kind::Tell, cart(key), 0, &message))?;
+        device.quiet()?;
+        rates.push(carts as f64 / began.elapsed().as_secs_f64());
+    }
+    let bytes = (device.sum(|r| r.table_bytes) - empty_bytes) as f64 / carts as f64;
+
+    let (message, mut times) = (add(SKUS[1], 0)?, Vec::new());
+    let count = json!({"Count": {"count": 2 + ROUNDS / SKUS.len() as u64}});
+    let expected = json::to_bytes(&of.schema.reply, &count, &TypeNames::default()).map_err(failed)?;
+    for key in 0..ASKS {
+        device.answers.clear();
+        let began = Instant::now();
+        device.push(Kind::Ask, cart(key), key, &message)?;
+        while device.collect() == 0 {
+            device.pause(began, "answer")?;
+        }
+        times.push(began.elapsed().as_secs_f64() * 1e6);
+        expect(device.answers[0].1 == expected, || format!("cart {key} answers {:?}", device.answers))?;
+    }
+    let faults = device.sum(|r| r.faults);
+    expect(faults == 0, || format!("{faults} messages have faulted"))?;
+    device.end()?;
+
+    let name = |what: &str| format!("{} carts: {what}", of.schema.name);
+    let rate = format!("one host thread tells each of {carts} carts with three lines, until the device is idle");
+    Ok(vec![
+        Figure::new(name("updates"), "messages/s", rates.split_off(SKUS.len()), &RATES).method(&rate),
+        Figure::new(name("ask"), "us", times, &[50.0, 99.0]).method("one update at a time, each of another cart"),
+        Figure::new(name("memory"), "B", vec![bytes], &[50.0]).method("the pages for each cart, without the index"),
+    ])
+}
