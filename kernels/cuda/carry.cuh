@@ -126,7 +126,7 @@ RH_OUTLINE void carry(Memory memory, bool last) {
         tell(told::finished, finished);
         tell(told::finished_published, finished);
         u64 free_bytes = 0;
-        if constexpr (shape::heap_bytes != 0) free_bytes = load_relaxed_gpu(&Chunks{Table{memory, worker}}.free().count) * sizeof(Chunk);
+        if constexpr (shape::heap_bytes != 0) free_bytes = load_relaxed_gpu(&memory.growth(worker).free.count) * sizeof(Chunk);
         for (u32 type = 0; type < shape::types; type++) {
             const u64 free = load_relaxed_gpu(&Table{memory, worker}.slab(type).free);
             with_type(type, [&](auto tag) { free_bytes += free * slot_bytes_of<typename decltype(tag)::Actor>(); });
@@ -137,6 +137,11 @@ RH_OUTLINE void carry(Memory memory, bool last) {
             store_changed(memory.host<u64>(at + segment::type_counts::handled), copy.handled, load_relaxed_gpu(&counts.handled));
             store_changed(memory.host<u64>(at + segment::type_counts::faults), copy.faults, load_relaxed_gpu(&counts.faults));
             store_changed(memory.host<u64>(at + segment::type_counts::busy_ns), copy.busy_ns, load_relaxed_gpu(&counts.busy_ns));
+            if constexpr (shape::heap_bytes != 0) {
+                Growth& growth = memory.growth(worker);
+                u64* const held = memory.host<u64>(shape::segment_blocks + worker * shape::segment_blocks_bytes) + type;
+                store_changed(held, growth.last_held_bytes[type], load_relaxed_gpu(&growth.held_bytes[type]));
+            }
         }
         tell(told::free_bytes, free_bytes);
         // Release, at sys scope: pairs with the acquire in `Link::read_worker`.

@@ -27,7 +27,7 @@ RH_FN u32 chunks_for(u32 bytes) { return (bytes + 8 * chunk_words - 1) / (8 * ch
 struct Chunks {
     Table table;
 
-    RH_MEMBER FreeChunks& free() const { return *table.memory.at<FreeChunks>(arena::free_chunks, table.worker); }
+    RH_MEMBER FreeChunks& free() const { return table.memory.growth(table.worker).free; }
     RH_MEMBER Chunk& operator[](u32 reference) const { return *reinterpret_cast<Chunk*>(table.slot(reference)); }
 
     // Moves the first chunk of one list to the start of another.

@@ -123,7 +123,8 @@ struct Controller {
         const u32 asked = load_acquire_sys(memory.host<u32>(shape::segment_node + segment::node::stop));
         // Relaxed, at both scopes, all: the workers acquire the held types themselves, and a pause may begin a little late.
         const bool holds = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::timer_holds)) != 0;
-        const bool pauses = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::pause)) != 0 && !asks &&
+        const bool is_outgrown = shape::heap_bytes != 0 && load_relaxed_gpu(&memory.growth(0).is_outgrown) != 0;
+        const bool pauses = (load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::pause)) != 0 || is_outgrown) && !asks &&
                             asked == 0 && (u32)load_relaxed_gpu(&control.sweeps.word) == 0;
         wishes = (wishes & ~(wish::hold_timers | wish::pause)) | (holds ? wish::hold_timers : 0) | (pauses ? wish::pause : 0);
         if (asked == shape::stop_at_once) wishes |= wish::leave;

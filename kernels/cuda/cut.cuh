@@ -231,7 +231,7 @@ RH_OUTLINE bool capture_actors(bool whole) {
         const bool removed = gone && !whole && Worker::find(slot->key, (u32)slot->handled) == nullptr;
         if (!emit_slot(changed || removed ? slot : nullptr, removed)) return interrupt_at(from);
         if (changed) {
-            slot->marks = marked::kept;
+            slot->marks = is_parked(*slot) ? marked::kept | marked::parked : marked::kept;
         } else if (gone) {
             free_gone(slot);
         } else if (slot != nullptr && !lives) {
@@ -284,7 +284,10 @@ RH_FN bool capture_messages(Stages& stages) {
     };
     const auto list = [&](u32 head, record::Kind kind, u32 phase) { return stages.run([&] { return capture_list(head, kind, phase); }); };
     const u32 own = intake_shared.end[0];
-    // The worker's messages to itself come first, because restored messages may be among them.
+    if constexpr (shape::heap_bytes != 0) {
+        if (!list(worker.memory.growth(worker.number).parked.head, record::queued, 0)) return false;
+    }
+    // The worker's messages to itself come next, because restored messages may be among them.
     if (!line(0, own) || !list(worker.entries().list(worker.number).head, record::queued, 0) ||
         (shared.sweep.deferred.head != 0 && !list(shared.sweep.deferred.head, record::queued, 0)) ||
         !line(own, worker.intake().total())) {

@@ -85,10 +85,11 @@ struct RunContext {
     RH_MEMBER u64 now() const { return stamp; }
     RH_MEMBER void stop() { stopped = true; }
 
-    // Returns whether a slot holds a payload with a `V`. If one that grows is too long, a handler that uses the heap faults when it returns.
+    // Returns whether a slot holds a payload with a `V`. If one that grows is too long, the run has outgrown the device.
+    // A handler without a heap sends no such value: see `Registry::check_slots`.
     template <class V>
     RH_MEMBER bool holds(u32 len) {
-        if constexpr (Grows<A>::value && Grows<V>::value) own_heap.is_outgrown |= len > payload_bytes_max;
+        if (Grows<A>::value && Grows<V>::value && len > payload_bytes_max) own_heap.exceeded = Limit::slot;
         return len <= payload_bytes_max;
     }
 
@@ -219,10 +220,7 @@ struct RunContext {
     RH_MEMBER void send(u64 delay_us, ActorId to, const M& value) {
         static_assert(Grows<M>::value || M::size <= payload_bytes_max, "a message is larger than the slots of the device allow");
         const u32 len = payload_bytes(value);
-        if (!holds<M>(len)) {
-            if constexpr (!Grows<A>::value) refuse_send(too_large, to, mark(), self(), 0);
-            return;
-        }
+        if (!holds<M>(len)) return;
         pass_on_askers(value);
         outputs++;
         const bool fits = to.type == M::actor_type;

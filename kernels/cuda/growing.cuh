@@ -1,19 +1,21 @@
 // Runs the types that use the heap. A state that grows rests in chunks. For each message, the thread copies it into its own heap, unpacks
 // it, calls the handler, packs the result, and only then overwrites the chunks. So a fault needs no undo. Any other state stays in its slot.
 //
-// A run *outgrows* the device if it exhausts the heap, if its packed state exceeds a quarter of the heap, or if it sends more than a slot holds.
+// A run *outgrows* the device if it exhausts the heap, if its packed state exceeds a quarter of the heap, or if it sends more than a slot holds:
+// see `outgrown.cuh`.
 #ifndef RH_GROWING
 #define RH_GROWING
 
 namespace rh {
 
+static_assert(batch_max <= shape::heaps, "each thread that runs handlers has a heap");
 static constexpr u32 packed_state_bytes_max = shape::heap_bytes / 4;
 
 // Returns this thread's heap, which is empty. A thread has one at a time.
 RH_FN Heap thread_heap() {
     const Worker worker;
-    u8* const start = worker.memory.at<u8>(arena::heaps, ((u64)worker.number * shape::threads + thread_index()) * shape::heap_bytes);
-    return Heap{start, start + shape::heap_bytes, nullptr, Dice::mix(worker.shared.hlc), false};
+    u8* const start = worker.memory.at<u8>(arena::heaps, ((u64)worker.number * shape::heaps + thread_index()) * shape::heap_bytes);
+    return Heap{start, start + shape::heap_bytes, nullptr, Dice::mix(worker.shared.hlc), Limit::none};
 }
 
 template <class A>
@@ -74,7 +76,7 @@ RH_FN typename A::State* open_state(Slot& slot, Heap& heap, Heap& into) {
         if (packed == nullptr) return nullptr;
         read_packed<A>(slot, reinterpret_cast<u64*>(packed));
         State* const state = unpack_state<purpose, State>(into, packed, bytes);
-        heap.is_outgrown |= state == nullptr;
+        if (state == nullptr) heap.exceeded = Limit::heap;
         return state;
     } else {
         return reinterpret_cast<State*>(slot.state());
@@ -83,9 +85,12 @@ RH_FN typename A::State* open_state(Slot& slot, Heap& heap, Heap& into) {
 
 // Makes an unpacked state the actor's. Returns the fault if it has no room.
 template <class A>
-RH_OUTLINE Fault keep_state(Slot& slot, const Heap& heap, const typename A::State& state) {
+RH_OUTLINE Fault keep_state(Slot& slot, Heap& heap, const typename A::State& state) {
     const u64 room = min((u64)(heap.end - heap.top), (u64)packed_state_bytes_max), bytes = pack_state(heap.top, room, state);
-    if (bytes > room) return excess(Excess::device, A::line);
+    if (bytes > room) {
+        heap.exceeded = bytes > packed_state_bytes_max ? Limit::state : Limit::heap;
+        return excess(Excess::device, A::line);
+    }
     const u32 has = chunks_for(resting(slot).bytes), needs = chunks_for((u32)bytes);
     if (needs > has && Worker().exceeds_quota(slot, (needs - has) * sizeof(Chunk))) return excess(Excess::quota, 0);
     const bool is_kept = write_packed(slot, reinterpret_cast<const u64*>(heap.top), (u32)bytes, KeyBytes<typename A::State>::value);

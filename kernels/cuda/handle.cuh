@@ -86,14 +86,20 @@ RH_OUTLINE void fail_ask(u32 place, Reason reason, ActorId asker) {
     Worker::answer_error(message.header, reason, 0, asker);
 }
 
-// Discards the messages that a handler has sent since its thread's lists ended at `out` and `later`, and reports its fault. The
-// handler has restored the state. Only the clock keeps its ticks.
+// Discards the messages that a handler has sent since its thread's lists ended at `out` and `later`.
+RH_FN void discard_output(u32 out, u32 later) {
+    Worker worker;
+    Sent& sent = worker.shared.sent[thread_index()];
+    worker.entries().cut(sent.out, out, sent.spare);
+    worker.entries().cut(sent.later, later, sent.spare);
+}
+
+// Discards a handler's output, and reports its fault. The handler has restored the state. Only the clock keeps its ticks.
 RH_OUTLINE void take_back(Slot& slot, u32 place, Fault fault, u32 out, u32 later) {
     Worker worker;
     WorkerShared& shared = worker.shared;
-    const u32 thread = thread_index(), cause = kind_of_fault(fault);
-    worker.entries().cut(shared.sent[thread].out, out, shared.sent[thread].spare);
-    worker.entries().cut(shared.sent[thread].later, later, shared.sent[thread].spare);
+    const u32 cause = kind_of_fault(fault);
+    discard_output(out, later);
     slot.faults++;
     add_shared(&shared.faults, (u64)1);
     worker.count_type(type_index_of(slot), &TypeCounts::faults, 1);
@@ -153,6 +159,10 @@ RH_OUTLINE Turned handle(Turn turn) {
     Worker worker;
     WorkerShared& shared = worker.shared;
     Slot& slot = *turn.slot;
+    if (Grows<A>::value && RH_RARELY(is_parked(slot))) {
+        park(slot, turn.place);
+        return Turned{Outcome::handled, turn.places.next, 0};
+    }
     MessageOf<is_short ? Value::size : payload_bytes_max> message;
     if constexpr (is_short) {
         message.copy(staged.place[turn.place]);
@@ -187,8 +197,13 @@ RH_OUTLINE Turned handle(Turn turn) {
     const Heap with_message = heap;
     typename A::State* const state = open_state<A>(slot, heap, heap);
     Fault fault;
-    if constexpr (Grows<A>::value) fault = heap.is_outgrown ? excess(Excess::device, A::line) : run_handler<A>(slot, *state, value, context);
+    if constexpr (Grows<A>::value) fault = heap.is_outgrown() ? excess(Excess::device, A::line) : run_handler<A>(slot, *state, value, context);
     else fault = run_handler<A>(slot, *state, value, context);
+    if (Grows<A>::value && RH_RARELY(fault != 0 && heap.is_outgrown()) && may_hand_over(worker.memory)) {
+        discard_output(out, later);
+        hand_over(slot, turn.place, heap.exceeded);
+        return Turned{Outcome::handled, turn.places.next, 0};
+    }
     slot.handled = handled;
     const bool unanswered = (asked | handed_on) & !context.replied;
     if (RH_RARELY((unusual.span != 0) | (fault != 0) | unanswered | unchanged)) {

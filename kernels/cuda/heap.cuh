@@ -31,6 +31,9 @@ RH_FN void copy_bytes(u8* __restrict__ to, const u8* __restrict__ from, u32 coun
     for (u32 i = 0; i < count; i++) to[i] = from[i];
 }
 
+// The limit of the device that a value exceeds: `Limit` of `kernels/src/segment/outgrown.rs`.
+enum class Limit : u32 { none, heap, state, slot };
+
 // A bump allocator.
 struct Heap {
     u8* top;
@@ -39,13 +42,14 @@ struct Heap {
     u8* text_end;
     // It differs from run to run, so that no client can choose keys or texts whose hashes collide.
     u64 seed;
-    // A value was too large for the heap or for a slot.
-    bool is_outgrown;
+    Limit exceeded;
+
+    RH_MEMBER bool is_outgrown() const { return exceeded != Limit::none; }
 
     // Returns uninitialised memory that is aligned to words, or null.
     RH_MEMBER u8* allocate(u64 bytes) {
         if (in_whole_words(bytes) > (u64)(end - top)) {
-            is_outgrown = true;
+            exceeded = Limit::heap;
             return nullptr;
         }
         u8* const start = top;

@@ -13,7 +13,7 @@ template <class A>
 RH_FN void copy_for_reader(Slot& copy, Slot& slot) {
     copy = slot;
     if constexpr (Grows<typename A::State>::value) {
-        Heap heap = thread_heap(), plain{copy.state(), copy.state() + shape::state_bytes_max, nullptr, 0, false};
+        Heap heap = thread_heap(), plain{copy.state(), copy.state() + shape::state_bytes_max, nullptr, 0, Limit::none};
         copy.marks = open_state<A, Purpose::reader>(slot, heap, plain) == nullptr ? 0 : (u32)(plain.top - copy.state());
     } else {
         for (u32 i = 0; i < A::State::size; i++) copy.state()[i] = 0;
@@ -22,9 +22,9 @@ RH_FN void copy_for_reader(Slot& copy, Slot& slot) {
     }
 }
 
-// Answers an inspect. Only the first thread may call it, because the state's bytes go through the worker's scratch memory.
+// Answers the inspect at a place. Only the first thread may call it, because the state's bytes go through the worker's scratch memory.
 template <class A>
-RH_OUTLINE void answer_inspect(const Message& message, Slot* slot) {
+RH_OUTLINE void answer_inspect(const Message& message, Slot* slot, u32 place) {
     Worker worker;
     const Header& asked = message.header;
     if (asked.len < 4) return worker.not_handled(message, malformed);
@@ -37,13 +37,16 @@ RH_OUTLINE void answer_inspect(const Message& message, Slot* slot) {
     u32 size = A::State::size;
     if (grows ? offset != no_bytes : offset < size && !(is_small && offset == 0)) {
         if (offset == 0 || copy.key != slot->key || copy.type_id != slot->type_id) copy_for_reader<A>(copy, *slot);
+        if (grows && copy.marks == 0) {
+            copy.type_id = 0;
+            return may_hand_over(worker.memory) ? hand_over(*slot, place, Limit::heap) : worker.answer_error(asked, too_large, 0);
+        }
         slot = &copy;
         size = copy.marks;
     }
     const u32 from = min(offset, size), count = min(size - from, payload_bytes_max - inspected_bytes), type_id = slot->type_id;
     // After its last piece, the copy belongs to no actor.
     if (slot == &copy && from + count == size) copy.type_id = 0;
-    if (grows && size == 0) return worker.answer_error(asked, too_large, 0);
     worker.shared.replies.add(1);
     Message* reply = worker.send(to_replies, inspected, (Reason)0, make_id(asked.from_type, asked.from_key), make_id(type_id, asked.to_key),
                                  inspected_bytes + count, 0);

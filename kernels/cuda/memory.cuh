@@ -308,6 +308,8 @@ namespace marked {
 static constexpr u32 changed = 1;
 // The actor is in the last cut, or in the device's initial state.
 static constexpr u32 kept = 2;
+// Its messages wait for the CPU: see `outgrown.cuh`.
+static constexpr u32 parked = 4;
 }  // namespace marked
 
 // A page of slots, of one worker and type. Pages are known by their number plus one, or 0 for none.
@@ -335,10 +337,23 @@ struct Slab {
 };
 
 // A worker's list of unused chunks: see `chunks.cuh`.
-struct alignas(128) FreeChunks {
+struct FreeChunks {
     u32 lock;
     u32 first;
     u32 count;
+};
+
+// A worker's data in a kernel whose types use values that grow.
+struct alignas(128) Growth {
+    FreeChunks free;
+    // The size of each type's chunks, and the control block's copy of it.
+    u64 held_bytes[shape::types];
+    u64 last_held_bytes[shape::types];
+    // It has read all of its initial state: see `restore.cuh`.
+    u32 has_read;
+    // See `outgrown.cuh`. The flag of the first worker is that of the device.
+    List parked;
+    u32 is_outgrown;
 };
 
 // Where a `Text` or `Uuid` key is stored. Other keys have no bytes.
@@ -420,7 +435,7 @@ static_assert(known_bytes < 1ull << 31, "what lies at a known place is small");
 // The regions whose offsets are looked up, in memory order. For sm_120, ptxas 12.9 crashes on an address with a constant offset
 // of 2 GiB or more.
 enum Far : u32 {
-    worker_slots, egress_slots, entries, free_entries, timers, index, scratch, changes, feeds, staging, page_notes, pages, free_chunks, heaps,
+    worker_slots, egress_slots, entries, free_entries, timers, index, scratch, changes, feeds, staging, page_notes, pages, growth, heaps,
     far_count
 };
 static constexpr u64 far_bytes[far_count] = {
@@ -436,8 +451,8 @@ static constexpr u64 far_bytes[far_count] = {
     (u64)shape::workers * shape::staging_words * sizeof(u64),
     (u64)shape::pages * sizeof(Page),
     (u64)shape::pages * shape::page_bytes,
-    shape::heap_bytes == 0 ? 0 : shape::workers * sizeof(FreeChunks),
-    (u64)shape::workers * shape::threads * shape::heap_bytes,
+    shape::heap_bytes == 0 ? 0 : shape::workers * sizeof(Growth),
+    (u64)shape::workers * shape::heaps * shape::heap_bytes,
 };
 // Returns where a region begins. For `far_count`, returns where the last one ends.
 static constexpr u64 place(u32 far) {
@@ -450,7 +465,7 @@ static constexpr u64 bytes = place(far_count);
 // The compiler must not see this as a constant, or it would put the offsets into the code again.
 RH_LOOKED_UP u64 places[far_count] = {place(worker_slots), place(egress_slots), place(entries), place(free_entries),
                                       place(timers), place(index), place(scratch), place(changes), place(feeds),
-                                      place(staging), place(page_notes), place(pages), place(free_chunks), place(heaps)};
+                                      place(staging), place(page_notes), place(pages), place(growth), place(heaps)};
 
 }  // namespace arena
 
@@ -499,6 +514,7 @@ struct Memory {
     RH_MEMBER Timings& timings() const { return *at<Timings>(arena::timings); }
     // The slots that are on a worker's list of changes, as `Table` knows them.
     RH_MEMBER u32* changes(u32 worker) const { return at<u32>(arena::changes, (u64)worker * shape::changes); }
+    RH_MEMBER Growth& growth(u32 worker) const { return *at<Growth>(arena::growth, worker); }
     RH_MEMBER Staged& staged(u32 worker) const { return *at<Staged>(arena::staged, worker); }
     RH_MEMBER u64* staging(u32 worker) const { return at<u64>(arena::staging, (u64)worker * shape::staging_words); }
     RH_MEMBER InHand& in_hand(u32 ring_pair) const { return *at<InHand>(arena::in_hand, ring_pair); }

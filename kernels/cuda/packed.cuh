@@ -201,7 +201,7 @@ RH_OUTLINE bool unpack_payload(Heap& heap, V& value, const u8* payload, u32 byte
     Unpacker<Purpose::message> unpacker{heap, payload + 4, bytes - 4, false};
     bool is_valid = walk_payload(unpacker, value) && !unpacker.has_failed && unpacker.left < 4;
     for (u32 i = 0; is_valid && i < unpacker.left; i++) is_valid = unpacker.from[i] == 0;
-    return is_valid || heap.is_outgrown;
+    return is_valid || heap.is_outgrown();
 }
 
 // The next three functions treat a value that grows and a plain one alike.

@@ -61,7 +61,6 @@ struct Restore {
     template <class A>
     RH_MEMBER bool take_packed(Slot& slot) const {
         const u32 bytes = (u32)(word(0) >> 32) - 24;
-        if (bytes > packed_state_bytes_max) return false;
         u64* const packed = reinterpret_cast<u64*>(thread_heap().top);
         for (u32 i = 0; i < (bytes + 7) / 8; i++) packed[i] = word(record::actor_words + i);
         return write_packed(slot, packed, bytes, KeyBytes<typename A::State>::value);
@@ -123,13 +122,42 @@ struct Restore {
         }
     }
 
+    // Checks the next record. If that outgrows the device, the node ends this kernel, and a CPU restores the same state. So no worker
+    // passes its last record, and runs a message, until all have come that far. Returns false if the worker is interrupted.
+    RH_MEMBER bool check_record() {
+        const Memory& memory = worker.memory;
+        const record::Kind kind = (record::Kind)(word(0) & 0xffu);
+        const u32 len = (u32)(word(0) >> 32), from = kind == record::timer ? 2 : 1;
+        if (!wait_for(kind == record::actor ? record::actor_words : from + 5)) return false;
+        const bool is_large = kind == record::actor ? len - 24 > packed_state_bytes_max && state_grows(type_index_of((u32)word(2)))
+                                                    : len - 8 * (from + 4) > payload_bytes_max;
+        if (is_large) {
+            const ActorId actor = kind == record::actor ? make_id((u32)word(2), word(1))
+                                  : kind == record::out ? make_id((u32)(word(3) >> 32), word(4))
+                                                        : make_id((u32)word(from + 2), word(from + 1));
+            // Relaxed, at sys scope: the report releases it.
+            store_relaxed_sys(memory.host<u32>(shape::segment_kernel + segment::kernel::outgrown_restore), 1u);
+            report_outgrown(actor, kind == record::actor ? Limit::state : Limit::slot);
+            return wait_for(~0ull);
+        }
+        if (kind != record::cut) return true;
+        // Release, at gpu scope: as in `wait_for`. Relaxed, for the flags: they publish nothing else.
+        store_release_gpu(&memory.eaten(worker.number), at);
+        store_relaxed_gpu(&memory.growth(worker.number).has_read, 1u);
+        for (u32 other = 0; other < shape::workers; other++) {
+            for (; load_relaxed_gpu(&memory.growth(other).has_read) == 0; pause(1000)) {
+                if (must_return(memory)) return false;
+            }
+        }
+        return true;
+    }
+
     // Reads until there is a state for all threads to copy, or until the end. Runs on the first thread.
     RH_MEMBER void next(Part& part) {
         part.count = 0;
         for (;;) {
             part.over = !wait_for(1);
-            // Such a record would never arrive as a whole.
-            if (shape::heap_bytes != 0 && part.over == 0 && record::words_of(word(0)) > shape::feed_words / 2) worker.fail(restore_out_of_memory);
+            if constexpr (shape::heap_bytes != 0) part.over = part.over != 0 || !check_record();
             part.over = part.over != 0 || !wait_for(record::words_of(word(0)));
             if (part.over != 0) return;
             const record::Kind kind = (record::Kind)(word(0) & 0xffu);

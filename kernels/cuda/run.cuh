@@ -89,12 +89,16 @@ RH_OUTLINE bool admit(Running& running, u32 type_index, u32 at, u32 to) {
         return false;
     };
     hold(hand, header);
+    if (running.actor() != nullptr && is_parked(*running.slot)) {
+        park(*running.slot, place);
+        return false;
+    }
     if (header.kind == inspect && header.reason == actor_stopped) {
         if (stop_actor(running.actor(), type_index, message, at + 1, to)) running.stop();
         return false;
     }
     if (header.kind == inspect) {
-        with_type(type_index, [&](auto tag) { answer_inspect<typename decltype(tag)::Actor>(message, running.actor()); });
+        with_type(type_index, [&](auto tag) { answer_inspect<typename decltype(tag)::Actor>(message, running.actor(), place); });
         return false;
     }
     if (header.kind != tell && header.kind != ask) return refuse(malformed);

@@ -515,10 +515,12 @@ struct Worker {
     RH_FN_MEMBER bool resize(Slot& slot, u32 bytes) {
         Worker worker;
         const u32 mark = slot.type_id ^ type_id_of(slot.type_index);
-        const u64 added = (u64)chunks_for(bytes) - chunks_for(resting(slot).bytes);
+        const u64 added = ((u64)chunks_for(bytes) - chunks_for(resting(slot).bytes)) * sizeof(Chunk);
         if (!worker.chunks().resize(resting(slot), bytes, worker.shared.table_bytes)) return false;
-        // Relaxed, at gpu scope: as above.
-        if (mark != 0 && added != 0) add_relaxed_gpu(&worker.memory.tenant(tenant_of(mark)).bytes, added * sizeof(Chunk));
+        if (added == 0) return true;
+        // Relaxed, at gpu scope, both: as above.
+        add_relaxed_gpu(&worker.memory.growth(worker.number).held_bytes[slot.type_index], added);
+        if (mark != 0) add_relaxed_gpu(&worker.memory.tenant(tenant_of(mark)).bytes, added);
         return true;
     }
 

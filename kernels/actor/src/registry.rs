@@ -398,7 +398,7 @@ pub enum Error {
 /// An actor type whose values are too large for a device.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct TooLarge(String);
+pub struct TooLarge(pub String);
 
 /// The maximum size of an actor's state.
 pub const STATE_BYTES_MAX: usize = 16 << 20;
@@ -583,48 +583,46 @@ impl Registry {
 
     /// Checks that no message or event exceeds [`VALUE_BYTES_MAX`]. The error names the largest.
     pub fn check_values(&self) -> Result<(), TooLarge> {
-        let sizes = |of: &ActorType| [of.message_bytes, of.event_bytes.map_or(0, |_| of.reply_bytes)];
+        let sizes = |of: &ActorType| [of.message_bytes, of.event_bytes.map_or(0, |_| of.reply_bytes), 0];
         self.check_sizes(sizes, VALUE_BYTES_MAX, ("", ""))
     }
 
-    /// Checks that a ring kernel's slots with `room` for a payload hold every message and event that does not grow.
+    /// Checks that a ring kernel's slots with `room` for a payload hold every message and event that a handler cannot take back.
+    ///
+    /// A handler that uses the heap is undone if it sends too much. Any other handler may still send the variants with declared sizes
+    /// of a layout that grows, and packing can double those.
     pub fn check_slots(&self, room: usize) -> Result<(), TooLarge> {
-        self.check_sizes(
-            |of| {
-                let event_bytes = of.event_bytes.filter(|_| !of.replies.grows()).unwrap_or(0);
-                [if of.messages.grows() { 0 } else { of.message_bytes }, event_bytes]
-            },
-            room,
-            (" on a GPU", ", or give the node only CPU devices"),
-        )
+        let all_use_heaps = self.types.iter().all(|of| of.heap.is_some());
+        let packed_max = |bytes| if all_use_heaps { 0 } else { 2 * bytes + payload::KEY_AT + asker::TRAILER_BYTES };
+        let sizes = |of: &ActorType| {
+            let messages = if of.messages.grows() { packed_max(of.message_bytes) } else { of.message_bytes };
+            // Beside types that grow, a CPU fallback accepts asks for longer replies, which the ring kernel could then restore.
+            let replies = match (of.replies.grows(), self.grows()) {
+                (true, _) => packed_max(of.reply_bytes),
+                (false, true) => of.reply_bytes,
+                (false, false) => 0,
+            };
+            [messages, of.event_bytes.filter(|_| !of.replies.grows()).unwrap_or(0), replies]
+        };
+        self.check_sizes(sizes, room, (" on a GPU", ", or give the node only CPU devices"))
     }
 
-    /// Checks that no type uses a value that grows. A node gives such a type no GPU, where it could outgrow its limits.
-    pub fn check_capacities(&self) -> Result<(), TooLarge> {
-        let Some(of) = self.growing() else { return Ok(()) };
-        Err(TooLarge(format!(
-            "actor type `{}` uses a `String`, `List`, `Dict` or `Set` without a capacity, which a GPU cannot run: use `Text`, \
-             `Ring`, `Map` and `Set` with capacities, or give the node only CPU devices",
-            of.schema.name
-        )))
-    }
-
-    /// Returns the first type that uses a value that grows.
+    /// Returns whether any type uses a value that grows.
     #[doc(hidden)]
-    pub fn growing(&self) -> Option<&ActorType> {
-        self.types.iter().find(|of| of.heap.is_some())
+    pub fn grows(&self) -> bool {
+        self.types.iter().any(|of| of.heap.is_some())
     }
 
     fn check_sizes(
         &self,
-        sizes: impl Fn(&ActorType) -> [usize; 2],
+        sizes: impl Fn(&ActorType) -> [usize; 3],
         room: usize,
         (place, remedy): (&'static str, &'static str),
     ) -> Result<(), TooLarge> {
         let all = self
             .types
             .iter()
-            .flat_map(|of| ["messages", "events"].into_iter().zip(sizes(of)).map(move |size| (of, size)));
+            .flat_map(|of| ["messages", "events", "replies"].into_iter().zip(sizes(of)).map(move |size| (of, size)));
         match all.min_by_key(|(_, (_, bytes))| Reverse(*bytes)) {
             Some((of, (what, bytes))) if bytes > room => Err(TooLarge(format!(
                 "the {what} of actor type `{}` take {bytes} bytes, and the limit{place} is {room}: make the largest variant \

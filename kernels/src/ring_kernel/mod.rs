@@ -15,11 +15,12 @@ use std::fmt::Write;
 
 use ringhold_actor::message::payload_bytes_max;
 use ringhold_actor::outbox::outputs_max;
-use ringhold_actor::registry::{self, Registry};
+use ringhold_actor::registry::{self, ActorType, Registry};
 use ringhold_actor::tenant::{MARK, TENANTS_MAX};
 use ringhold_actor::{histogram, log_line};
 
 use self::cuda::Source;
+use crate::cpu::table::SLOT_BYTES;
 use crate::segment::telemetry::{Telemetry, Timings, TypeCounts};
 use crate::segment::trace;
 use crate::segment::{
@@ -29,7 +30,7 @@ use crate::segment::{
 
 /// The parts of the device runtime, in dependency order. They depend on [`cuda::PRELUDE`], the device's sizes, and, from
 /// `worker.cuh` on, the actors.
-pub const RUNTIME: [(&str, &str); 46] = [
+pub const RUNTIME: [(&str, &str); 47] = [
     ("machine.cuh", include_str!("../../cuda/machine.cuh")),
     ("emulated.cuh", include_str!("../../cuda/emulated.cuh")),
     ("flit.cuh", include_str!("../../cuda/flit.cuh")),
@@ -50,6 +51,7 @@ pub const RUNTIME: [(&str, &str); 46] = [
     ("telemetry.cuh", include_str!("../../cuda/telemetry.cuh")),
     ("worker.cuh", include_str!("../../cuda/worker.cuh")),
     ("growing.cuh", include_str!("../../cuda/growing.cuh")),
+    ("outgrown.cuh", include_str!("../../cuda/outgrown.cuh")),
     ("inspect.cuh", include_str!("../../cuda/inspect.cuh")),
     ("suspects.cuh", include_str!("../../cuda/suspects.cuh")),
     ("effects.cuh", include_str!("../../cuda/effects.cuh")),
@@ -120,16 +122,17 @@ pub struct Plan {
 
 impl Plan {
     /// Divides about `bytes` of device memory between the workers. Three eighths are for actors. The rest is for waiting
-    /// messages, the index, the lists of changes, and the copies of cuts. If a type uses values that grow, an eighth is first set
+    /// messages, the index, the lists of changes, and the copies of cuts. If a type uses values that grow, at least an eighth is first set
     /// aside for the heaps. The kernel is endless.
     pub fn divide(bytes: u64, threads: u32, registry: &Registry, shape: &Shape) -> Plan {
         let workers = u64::from(shape.workers);
         let page_bytes = page_bytes(registry);
-        let (bytes, heap_bytes) = match registry.growing() {
-            Some(_) => {
-                (bytes / 8 * 7, (bytes / 8 / workers / u64::from(threads)).clamp(HEAP_BYTES_MIN, HEAP_BYTES_MAX))
-            }
-            None => (bytes, 0),
+        let (bytes, heap_bytes) = if registry.grows() {
+            let heaps = workers * u64::from(threads.min(HEAPS_MAX));
+            let rest = bytes.saturating_sub(heaps * HEAP_BYTES_MIN).clamp(bytes / 4, bytes / 8 * 7);
+            (rest, (bytes / 8 / heaps).clamp(HEAP_BYTES_MIN, HEAP_BYTES_MAX))
+        } else {
+            (bytes, 0)
         };
         let share = bytes / workers / 8;
         let below = |count: u64| if count.is_power_of_two() { count } else { count.next_power_of_two() / 2 };
@@ -176,6 +179,20 @@ impl Plan {
     }
 }
 
+/// Returns the size of an actor's slot in a ring kernel.
+pub fn slot_bytes(of: &ActorType) -> u64 {
+    // A state that grows has only the size of its packed form, its first chunk and its key there.
+    let state_bytes = if of.packing.grows() { 8 + of.schema.key_type().bytes() } else { of.state_bytes };
+    (SLOT_BYTES + state_bytes.next_multiple_of(8) + of.cuda_spare_bytes) as u64
+}
+
+/// Returns the size of the chunks that hold a stored state of this size in a ring kernel. Only a state that grows has any.
+pub fn chunk_bytes(of: &ActorType, stored_bytes: usize) -> u64 {
+    if of.packing.grows() { stored_bytes.div_ceil(248) as u64 * 256 } else { 0 }
+}
+
+/// No more threads of a worker run handlers.
+const HEAPS_MAX: u32 = 256;
 const HEAP_BYTES_MIN: u64 = 128 << 10;
 const HEAP_BYTES_MAX: u64 = 1 << 20;
 
@@ -184,13 +201,7 @@ const PAGE_BYTES_MAX: u64 = (1 << 35) - (1 << 20);
 
 /// Returns the page size: 64 KiB, or enough for one of the largest actors.
 fn page_bytes(registry: &Registry) -> u64 {
-    let largest = registry
-        .types()
-        .iter()
-        .map(|t| 32 + t.state_bytes.next_multiple_of(8) + t.cuda_spare_bytes)
-        .max()
-        .unwrap_or(32);
-    (largest as u64).next_multiple_of(256).max(64 * 1024)
+    registry.types().iter().map(slot_bytes).max().unwrap_or(0).next_multiple_of(256).max(64 * 1024)
 }
 
 /// Why a device cannot be made of these actors.
@@ -254,6 +265,7 @@ fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
         ("index_slots", plan.index_slots as u64),
         ("pages", plan.pages as u64),
         ("state_bytes_max", state_bytes.max(heap_bytes) as u64),
+        ("heaps", u64::from(plan.threads.min(HEAPS_MAX))),
         ("heap_bytes", plan.heap_bytes),
         // A handler should fault before it has used up its worker's entries.
         ("outputs_max", outputs_max(shape.slot_bytes as usize).min(u64::from(plan.entries - plan.entries / 8))),
@@ -281,6 +293,8 @@ fn sizes(text: &mut String, registry: &Registry, shape: &Shape, plan: &Plan) {
         ("segment_workers", offsets.workers as u64),
         ("segment_types", offsets.types as u64),
         ("segment_types_bytes", offsets.types_bytes as u64),
+        ("segment_blocks", offsets.blocks as u64),
+        ("segment_blocks_bytes", offsets.blocks_bytes as u64),
         ("segment_traces", offsets.traces as u64),
         ("segment_ingress", offsets.ingress as u64),
         ("segment_ingress_bytes", offsets.ingress_bytes as u64),
@@ -306,11 +320,12 @@ macro_rules! offsets {
 
 fn segment_words(text: &mut String) {
     text.push_str("namespace rh {\n// Offsets in the segment's blocks, in bytes.\nnamespace segment {\n");
-    offsets!(text, "node", NodeLine: stop, epoch, restores, whole, asks, timers_replaced_us, pause, timer_holds);
+    offsets!(text, "node", NodeLine: stop, epoch, restores, whole, asks, timers_replaced_us, pause, timer_holds, refuses_hand_over);
     offsets!(text, "device", DeviceLine: throttled);
     offsets!(text, "tenants", Tenants: any, shared_types, of, held_timers);
     offsets!(text, "clock", ClockLine: request, paused, reply, device_ns, version, reference_ns, offset_ns, rate_ppb, floor_ns, samples);
-    offsets!(text, "kernel", KernelLine: up, failed, passes, leaving, launch_ns, suspended, due_us, epoch);
+    offsets!(text, "kernel", KernelLine: up, failed, passes, leaving, launch_ns, suspended, due_us, epoch, outgrown_limit, outgrown_key,
+        outgrown_type, outgrown_restore);
     offsets!(text, "worker", WorkerBlock: ingress, egress_consumed, telemetry, timings);
     offsets!(text, "ingress", IngressWords: consumed, begun);
     offsets!(text, "telemetry", Telemetry: pulse, hand_type, hand_key, finished, beat_us, accepted, sent, faults, dead, replies,

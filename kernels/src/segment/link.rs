@@ -16,7 +16,7 @@ use crate::segment::bell::{Bell, park, wake};
 use crate::segment::ring::{Consumer, Producer};
 use crate::segment::staging::{self, Reader, Writer};
 use crate::segment::telemetry::{Pulse, Telemetry, TypeCounts};
-use crate::segment::{Framing, STOP_AT_ONCE, Segment, SegmentRing};
+use crate::segment::{Framing, Limit, Outgrown, STOP_AT_ONCE, Segment, SegmentRing};
 
 /// The node's access to one device's segment. One thread uses it at a time.
 pub struct Link {
@@ -35,6 +35,8 @@ pub struct Link {
     /// and their values.
     quiet: Option<(u64, Vec<Reading>)>,
     payload_bytes_max: usize,
+    /// The first message that waits for a hand-over.
+    outgrown: Option<Outgrown>,
 }
 
 /// Maps actors to the ring pairs of a device.
@@ -200,6 +202,7 @@ impl Link {
             staged: vec![0; ring_pairs],
             quiet: None,
             payload_bytes_max: segment.shape().payload_bytes_max(),
+            outgrown: None,
             workers,
             segment,
         }
@@ -210,10 +213,45 @@ impl Link {
         &self.segment
     }
 
-    /// Returns whether the rings can carry the payload.
+    /// Returns whether the device can take the payload, now or after a hand-over.
     #[inline]
     pub fn holds(&self, payload: &[u8]) -> bool {
-        payload.len() <= self.payload_bytes_max
+        payload.len() <= self.payload_bytes_max || payload.len() <= self.segment.shape().accepted_bytes_max()
+    }
+
+    /// Checks a new message. One that must wait for a hand-over requests it, and finds the ring full.
+    ///
+    /// # Errors
+    /// Also if the device does not hold the message, or [refuses](Segment::refuse_hand_over) the hand-over.
+    #[inline]
+    pub fn check_length(&mut self, header: &Header, payload: &[u8]) -> Result<(), Refused> {
+        if payload.len() <= self.payload_bytes_max {
+            Ok(())
+        } else if self.segment.node().refuses_hand_over.load(Relaxed) != 0 {
+            Err(Refused::TooLarge)
+        } else {
+            Err(self.refuse_long(header, payload))
+        }
+    }
+
+    #[cold]
+    fn refuse_long(&mut self, header: &Header, payload: &[u8]) -> Refused {
+        if !self.holds(payload) {
+            return Refused::TooLarge;
+        }
+        let limit_bytes = self.payload_bytes_max as u32;
+        self.outgrown.get_or_insert(Outgrown {
+            actor: header.to(),
+            limit: Limit::Slot,
+            limit_bytes,
+            is_restored: false,
+        });
+        Refused::Full
+    }
+
+    /// Returns why the device must be handed over to a CPU, if it must.
+    pub fn outgrown(&self) -> Option<Outgrown> {
+        Outgrown::read(self.segment.kernel()).or(self.outgrown)
     }
 
     /// Puts a message into the ingress ring of its actor's worker. Call [`Link::ring`] after the last of several.
@@ -226,8 +264,8 @@ impl Link {
     /// Works like [`Link::push`], for a caller that knows the [ring pair](Link::ring_pair_of).
     #[inline(always)]
     pub fn push_to(&mut self, ring_pair: usize, header: &Header, payload: &[u8]) -> Result<(), Refused> {
-        if !self.holds(payload) {
-            return Err(Refused::TooLarge);
+        if payload.len() > self.payload_bytes_max {
+            return Err(self.refuse_long(header, payload));
         }
         let ring = &mut self.ingress[ring_pair];
         if !ring.push(header, payload) {

@@ -30,6 +30,7 @@ pub mod bell;
 pub(crate) mod flit;
 pub mod link;
 mod long;
+mod outgrown;
 pub mod ring;
 mod rings;
 pub mod staging;
@@ -57,6 +58,7 @@ use rustix::mm::{MapFlags, ProtFlags};
 use crate::segment::staging::StagingWords;
 use crate::segment::telemetry::{GpuLine, TypeCounts};
 use crate::segment::trace::Traces;
+pub use outgrown::{Limit, Outgrown};
 use rings::Slots;
 pub use rings::{LocalRing, SegmentRing};
 pub use words::{
@@ -66,7 +68,7 @@ pub use words::{
 
 const MAGIC: u64 = u64::from_le_bytes(*b"ringhold");
 /// Incremented with every change of the layout. Both ends must come from the same build.
-const VERSION: u32 = 14;
+const VERSION: u32 = 15;
 
 const NODE_LINE: usize = 256;
 const DEVICE_LINE: usize = 384;
@@ -100,6 +102,9 @@ pub struct Shape {
     pub slot_bytes: u32,
     /// The largest payload on a CPU, at most [`PAYLOAD_BYTES_MAX`].
     pub long_bytes_max: u32,
+    /// Non-zero if this is a ring kernel that hands its device over to a CPU when it is [outgrown](Outgrown). It then accepts messages
+    /// of up to `long_bytes_max`.
+    pub hands_over: u32,
     /// On a CPU, the room for a long message beside each slot of the segment's rings, with the same rule as `slot_bytes`.
     pub long_slot_bytes: u32,
     /// A power of two, at most [`RING_SLOTS_MAX`]; the same for `egress_slots` and `inbox_slots`.
@@ -131,6 +136,7 @@ impl Default for Shape {
             types: 1,
             slot_bytes: 128,
             long_bytes_max: PAYLOAD_BYTES_MAX as u32,
+            hands_over: 0,
             long_slot_bytes: 128,
             ingress_slots: 16_384,
             egress_slots: 16_384,
@@ -174,6 +180,11 @@ impl Shape {
     /// Returns the largest payload that a message may have here.
     pub fn payload_bytes_max(&self) -> usize {
         if self.is_ring_kernel() { payload_bytes_max(self.slot_bytes as usize) } else { self.long_bytes_max as usize }
+    }
+
+    /// Returns the largest payload that the device accepts, if necessary by a hand-over.
+    pub fn accepted_bytes_max(&self) -> usize {
+        if self.hands_over != 0 { self.long_bytes_max as usize } else { self.payload_bytes_max() }
     }
 
     /// Returns the largest payload that the device makes up itself: a piece of an inspected state, or the text of an error.
@@ -280,6 +291,8 @@ impl Shape {
             workers: WORKER_BLOCKS,
             types: self.types_offset(),
             types_bytes: self.types_bytes(),
+            blocks: self.block_bytes_offset(0),
+            blocks_bytes: self.block_bytes_offset(1) - self.block_bytes_offset(0),
             traces: self.traces_offset(),
             ingress: self.ingress_offset(0),
             ingress_bytes: self.ring_bytes(self.ingress_slots),
@@ -332,6 +345,8 @@ pub(crate) struct Offsets {
     pub workers: usize,
     pub types: usize,
     pub types_bytes: usize,
+    pub blocks: usize,
+    pub blocks_bytes: usize,
     pub traces: usize,
     pub ingress: usize,
     pub ingress_bytes: usize,
@@ -353,7 +368,7 @@ struct Head {
     /// [`Registry::layout_hash`](ringhold_actor::registry::Registry::layout_hash) of the node.
     registry_hash: u64,
 }
-const _: () = assert!(size_of::<Head>() == 80 && size_of::<Head>() <= NODE_LINE);
+const _: () = assert!(size_of::<Head>() == 88 && size_of::<Head>() <= NODE_LINE);
 
 /// A mapped segment. It is cheap to share, and is unmapped when its last user drops it.
 pub struct Segment {
@@ -480,6 +495,11 @@ impl Segment {
         let offset = self.shape.block_bytes_offset(worker);
         // SAFETY: as for `type_counts`.
         unsafe { std::slice::from_raw_parts(self.base.add(offset).as_ptr().cast(), self.shape.types as usize) }
+    }
+
+    /// Decides whether a value that [outgrows](Outgrown) the ring kernel is an error from now on.
+    pub fn refuse_hand_over(&self, refuses: bool) {
+        self.node().refuses_hand_over.store(refuses.into(), Ordering::Relaxed);
     }
 
     /// Returns a tenant's counters for each actor type. The default tenant's counters and `busy_ns` stay zero.
@@ -673,6 +693,8 @@ impl Segment {
         kernel.launch_ns.store(0, Ordering::Relaxed);
         kernel.launches.store(0, Ordering::Relaxed);
         kernel.suspended.store(0, Ordering::Relaxed);
+        kernel.outgrown_limit.store(0, Ordering::Relaxed);
+        kernel.outgrown_restore.store(0, Ordering::Relaxed);
         self.device().throttled.store(0, Ordering::Relaxed);
         self.device().compiling.store(0, Ordering::Relaxed);
         for of in &self.tenants().of {

@@ -51,6 +51,8 @@ pub struct NodeLine {
     /// How much more memory the CPU workers may allocate for packed states. They subtract from it, and the node sets it again
     /// whenever it has measured its memory.
     pub spare_bytes: AtomicU64,
+    /// Non-zero while a run that outgrows a ring kernel must fault, because the device would not fit into the node's memory.
+    pub refuses_hand_over: AtomicU32,
 }
 
 /// The words the device host writes.
@@ -88,6 +90,11 @@ pub struct KernelLine {
     pub due_us: AtomicU64,
     /// The epoch of the last cut that a suspended kernel has begun.
     pub epoch: AtomicU64,
+    /// Non-zero once the kernel is [outgrown](super::Outgrown). The next three words are written before it.
+    pub(crate) outgrown_limit: AtomicU64,
+    pub(crate) outgrown_key: AtomicU64,
+    pub(crate) outgrown_type: AtomicU32,
+    pub(crate) outgrown_restore: AtomicU32,
 }
 
 /// How a device's own clock is mapped to its host's: see [`crate::ring_kernel::clock_host`]. All zero if the device uses the host's clock.

@@ -10,7 +10,8 @@ use ringhold_actor::id::{ActorId, Key};
 use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::registry::Registry;
 use ringhold_actor::tenant::Tenant;
-use ringhold_kernels::checkpoint::{self, Record, Stored};
+use ringhold_kernels::checkpoint::{self, Cut, Record, Stored};
+use ringhold_kernels::link::Refused;
 
 use super::world::{Device, Engine, Random, start_timeout};
 
@@ -37,11 +38,11 @@ impl Shop {
         let mut shop =
             Shop { device, registry, tenant: Tenant::DEFAULT, type_index: 0, epoch: 0, sent: 0, output: Vec::new() };
         let mut down = records.to_vec();
-        checkpoint::push_cut(&mut down, &checkpoint::Cut::default());
+        checkpoint::push_cut(&mut down, &Cut::default());
         shop.run_until(|shop| {
             let sent = shop.device.link.send_down(0, &down);
             down.drain(..sent);
-            shop.device.link.is_running()
+            shop.device.link.is_running() || shop.device.link.outgrown().is_some()
         });
         shop
     }
@@ -62,21 +63,31 @@ impl Shop {
 
     /// Sends a client's message to an actor of the current tenant.
     pub fn push(&mut self, kind: Kind, to: ActorId, payload: &[u8]) {
+        self.run_until(|shop| shop.try_push(kind, to, payload).is_ok());
+    }
+
+    pub fn try_push(&mut self, kind: Kind, to: ActorId, payload: &[u8]) -> Result<(), Refused> {
         let to = ActorId::new(to.type_id.of_tenant(self.tenant), to.key);
         self.sent += 1;
         let header = Header::new(kind, to, ActorId::new(Default::default(), Key(self.sent)), payload.len(), Hlc(0));
-        self.run_until(|shop| shop.device.link.push(&header, payload).is_ok());
+        self.device.link.push(&header, payload)
     }
 
     /// Returns the records of all actors.
     pub fn cut(&mut self) -> Vec<u8> {
         self.settle();
+        self.cut_now().0
+    }
+
+    /// Cuts a device that may be busy. Returns its records, and the last one separately.
+    pub fn cut_now(&mut self) -> (Vec<u8>, Cut) {
         self.epoch += 1;
         self.device.link.ask_cut(self.epoch, true);
         let mut records = Vec::new();
         self.run_until(|shop| shop.device.link.collect_cut(0, shop.epoch, &mut records, usize::MAX));
-        records.truncate(records.len() - checkpoint::CUT_BYTES);
-        records
+        let last = records.split_off(records.len() - checkpoint::CUT_BYTES);
+        let Some(Ok(Record::Cut(cut))) = checkpoint::records(&last).next() else { panic!("{last:?}") };
+        (records, cut)
     }
 
     pub fn actors(&mut self) -> Actors {

@@ -136,14 +136,14 @@ impl Device {
         let shape = match engine {
             Engine::Cpu { .. } => shape,
             Engine::Kernel { ring_pairs, .. } => {
-                let slot_bytes = if registry.growing().is_some() { 4_096 } else { shape.slot_bytes };
-                Shape { ring_pairs, slot_bytes, framing: Framing::Flits as u32, ..shape }
+                let (slot_bytes, hands_over) = if registry.grows() { (4_096, 1) } else { (shape.slot_bytes, 0) };
+                Shape { ring_pairs, slot_bytes, hands_over, framing: Framing::Flits as u32, ..shape }
             }
         };
         let segment = Segment::create(shape, registry.layout_hash(), owners).unwrap();
         let link = Link::new(segment.clone(), bells(count as usize).workers);
         // A thread's heap then has 256 KiB.
-        let memory_bytes = if registry.growing().is_some() { 64 << 20 } else { 32 << 20 };
+        let memory_bytes = if registry.grows() { 64 << 20 } else { 32 << 20 };
         Device { engine, link, segment, memory_bytes, running: Running::Nothing }
     }
 

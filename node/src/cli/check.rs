@@ -39,9 +39,11 @@ fn actor_json(Declared { schema, version, formers, event_bytes, .. }: &Declared)
 /// Returns the smallest slot of a GPU that holds all messages, replies and events.
 fn slot_bytes(actors: &[Declared]) -> Option<usize> {
     let sizes = actors.iter().flat_map(|Declared { schema, event_bytes, .. }| {
-        [schema.message.size(), schema.reply.size(), event_bytes.unwrap_or(0)]
+        let [message, reply] =
+            [&schema.message, &schema.reply].map(|ty| if ty.grows() { PLAIN_BYTES_MAX } else { ty.size() });
+        [message, reply, event_bytes.filter(|_| !schema.reply.grows()).unwrap_or(0)]
     });
-    slot_bytes_for(sizes.max().unwrap_or(0)).filter(|_| actors.iter().all(|of| !of.grows))
+    slot_bytes_for(sizes.max().unwrap_or(0))
 }
 
 fn summary(actors: &[Declared], name: &str) -> String {
@@ -57,8 +59,6 @@ fn summary(actors: &[Declared], name: &str) -> String {
     let mut text = format!("{name} is valid\n\n{}", table.text());
     if actors.iter().any(|of| of.schema.reply.size() > VALUE_BYTES_MAX) {
         text.push_str(&format!("\nA reply exceeds {VALUE_BYTES_MAX} bytes, so its asks would fail: make it smaller\n"));
-    } else if actors.iter().any(|of| of.grows) {
-        text.push_str("\nA text or a collection has no capacity, so it needs CPU devices\n");
     } else if slot_bytes(actors).is_none() {
         text.push_str(&format!(
             "\nA message, reply or event exceeds {PLAIN_BYTES_MAX} bytes, so it needs CPU devices\n"

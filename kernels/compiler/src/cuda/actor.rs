@@ -174,8 +174,9 @@ fn handler(module: &Module, plan: &Plan) -> Vec<String> {
     }
     if uses_heap {
         lines.push(format!("rh::Fault fault = {call};"));
-        lines
-            .push("if (fault == 0 && context.heap().is_outgrown) fault = rh::excess(rh::Excess::device, line);".into());
+        lines.push(
+            "if (fault == 0 && context.heap().is_outgrown()) fault = rh::excess(rh::Excess::device, line);".into(),
+        );
     } else {
         lines.push(format!("const rh::Fault fault = {call};"));
     }

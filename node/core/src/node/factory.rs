@@ -16,7 +16,7 @@ use ringhold_wire::network::{BoxFuture, Network};
 use rustc_hash::FxHashSet;
 use tokio::task::AbortHandle;
 
-use crate::config::{Config, Device as DeviceConfig, DeviceKind};
+use crate::config::{Config, Device as DeviceConfig, DeviceKind, Fallback};
 use crate::device::checkpointer;
 use crate::device::cuda::sharers;
 use crate::device::dispatcher::Retention;
@@ -93,7 +93,7 @@ impl DeviceFactory {
     /// The device is not available, or its checkpoints cannot be read.
     pub fn make(&self, About { name, kept_as, index, number }: About, planned: &Planned) -> Result<NewDevice, Error> {
         let device = &planned.device;
-        check_fits(&self.registry, device.kind)?;
+        check_fits(&self.config, &self.registry, device)?;
         let keeps = match &self.checkpoints {
             Some(store) => Some(self.keeps(&kept_as, number, store)?),
             None => None,
@@ -123,8 +123,9 @@ impl DeviceFactory {
             }
             backends.push(backend);
         }
-        // A GPU must be able to restore every message that its fallback has accepted.
-        let least = backends.iter().map(|backend| backend.shape.payload_bytes_max()).min().expect("there is a backend");
+        // A GPU must be able to restore every message that its fallback has accepted, or to hand it over again.
+        let least =
+            backends.iter().map(|backend| backend.shape.accepted_bytes_max()).min().expect("there is a backend");
         for backend in &mut backends {
             backend.shape.long_bytes_max = least as u32;
         }
@@ -251,13 +252,19 @@ impl NewDevice {
     }
 }
 
-/// Checks that a device of this kind can carry the messages and events of all types.
-pub(super) fn check_fits(registry: &Registry, kind: DeviceKind) -> Result<(), TooLarge> {
-    match kind {
-        DeviceKind::Auto | DeviceKind::Cpu => Ok(()),
-        DeviceKind::Cuda | DeviceKind::Emulated => {
-            registry.check_capacities().and(registry.check_slots(PLAIN_BYTES_MAX))
-        }
+/// Checks that a device can run all types.
+pub(super) fn check_fits(config: &Config, registry: &Registry, device: &DeviceConfig) -> Result<(), TooLarge> {
+    if matches!(device.kind, DeviceKind::Auto | DeviceKind::Cpu) {
+        return Ok(());
+    }
+    let can_hand_over = config.checkpoints.enabled && device.fallback != Fallback::None;
+    match registry.types().iter().find(|of| of.heap.is_some()) {
+        Some(of) if !can_hand_over => Err(TooLarge(format!(
+            "actor type `{}` uses a `String`, `List`, `Dict` or `Set` without a capacity, so a GPU must be able to hand it over to \
+             the CPU: turn on checkpoints and the device's `fallback`, declare capacities, or give the node only CPU devices",
+            of.schema.name
+        ))),
+        _ => registry.check_slots(PLAIN_BYTES_MAX),
     }
 }
 
@@ -274,7 +281,10 @@ pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: us
     let (slot_bytes, inbox_slots) = match framing {
         Framing::Slots => (queues.slot_bytes, queues.inbox_slots),
         Framing::Flits => {
-            (long_slot_bytes, budget::inbox_slots(queues.inbox_slots, long_slot_bytes, queues.batch_messages))
+            let has_growing_values = registry.types().iter().any(|of| of.messages.grows() || of.replies.grows());
+            let largest = slot_bytes_for(PLAIN_BYTES_MAX).filter(|_| has_growing_values);
+            let slot_bytes = largest.map_or(long_slot_bytes, |bytes| bytes as u32);
+            (slot_bytes, budget::inbox_slots(queues.inbox_slots, slot_bytes, queues.batch_messages))
         }
     };
     Shape {
@@ -283,6 +293,7 @@ pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: us
         framing: framing as u32,
         types: registry.types().len() as u32,
         slot_bytes,
+        hands_over: (framing == Framing::Flits && registry.grows()).into(),
         long_slot_bytes,
         ingress_slots: queues.ingress_slots,
         egress_slots: queues.egress_slots,

@@ -285,11 +285,11 @@ fn plan_devices(
     storage: &Storage,
 ) -> Result<Vec<Planned>, Error> {
     let mut wanted = config.devices.clone();
-    // See `Registry::check_capacities`.
-    for device in
-        wanted.0.iter_mut().filter(|device| device.kind == config::DeviceKind::Auto && registry.growing().is_some())
-    {
-        device.kind = config::DeviceKind::Cpu;
+    for device in wanted.0.iter_mut().filter(|device| device.kind == config::DeviceKind::Auto && registry.grows()) {
+        let on_gpu = config::Device { kind: config::DeviceKind::Cuda, ..device.clone() };
+        if super::factory::check_fits(config, registry, &on_gpu).is_err() {
+            device.kind = config::DeviceKind::Cpu;
+        }
     }
     let mut planned = makers.plan(&wanted)?;
     if let Some(devices) =

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::source::ringhold;
 use super::{run, scratch};
-use crate::testkit::Node;
+use crate::testkit::{Node, until};
 
 /// Returns a room whose texts and collections have these types.
 fn room(text: &str, list: &str, dict: &str) -> String {
@@ -48,7 +48,7 @@ fn states_outgrow_their_former_capacities_and_survive_every_copy() {
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     fs::write(path("fixed.rs"), room("Text<8>", "Ring<Text<8>, 2>", "Map<Text<8>, u32, 2>")).unwrap();
     fs::write(path("growing.rs"), room("String", "List<String>", "Dict<String, u32>")).unwrap();
-    run(folder.path(), &["check", "growing.rs"]).ends(0).prints("needs CPU devices");
+    run(folder.path(), &["check", "growing.rs"]).ends(0).prints("is valid");
     let node = Node::start_with(folder.path(), "");
     ringhold(&node, &["deploy", &path("fixed.rs")]).ends(0);
     post(&node, "a", "ada", "first");
@@ -104,12 +104,108 @@ fn states_outgrow_their_former_capacities_and_survive_every_copy() {
     assert!(list(&node, &["--sort", "_name"]) == all);
 }
 
+fn growing_room() -> String {
+    room("String", "List<String>", "Dict<String, u32>")
+}
+
 #[test]
-fn a_node_with_a_ring_kernel_refuses_them() {
+fn a_ring_kernel_that_cannot_hand_over_refuses_them() {
     let folder = scratch();
-    fs::write(folder.path().join("room.rs"), room("String", "List<String>", "Dict<String, u32>")).unwrap();
-    fs::write(folder.path().join("node.toml"), "[actors]\nsource = \"room.rs\"\n[[devices]]\nkind = \"emulated\"")
-        .unwrap();
-    let started = run(folder.path(), &["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"]);
-    assert_ne!(started.says("`room` uses a `String`").says("only CPU devices").code, 0);
+    fs::write(folder.path().join("room.rs"), growing_room()).unwrap();
+    for lack in ["fallback = \"none\"", "[checkpoints]\nenabled = \"off\""] {
+        let config = format!("[actors]\nsource = \"room.rs\"\n[[devices]]\nkind = \"emulated\"\n{lack}");
+        fs::write(folder.path().join("node.toml"), config).unwrap();
+        let started = run(folder.path(), &["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"]);
+        assert_ne!(started.says("`room` uses a `String`").says("hand it over to the CPU").code, 0);
+    }
+}
+
+/// Returns the status of the first device, once it runs on this backend and no trial is due.
+fn runs_on(node: &Node, backend: &str) -> Value {
+    until(backend, || {
+        let device = ringhold(node, &["status", "--json"]).json()["devices"][0].clone();
+        let gpu = &device["backends"][0];
+        let is_settled = backend == "emulated" || gpu["breaker"] == "open" && gpu["retry_ms"].is_null();
+        (device["backend"] == backend && device["state"] == "running" && is_settled).then_some(device)
+    })
+}
+
+#[track_caller]
+fn has_outgrown(node: &Node, limit: &str) {
+    let why = runs_on(node, "cpu")["backends"][0]["why"].to_string();
+    assert!(why.contains("`room ") && why.contains(limit), "{why}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_value_that_outgrows_a_ring_kernel_moves_its_device_to_the_cpu() {
+    let folder = scratch();
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    fs::write(path("room.rs"), growing_room()).unwrap();
+    let config = format!(
+        "[actors]\nsource = {:?}\nfast = [\"room\"]\n[queues]\noverflow = \"reject\"\n\
+         [[devices]]\nname = \"gpu\"\nkind = \"emulated\"\nworkers = 2\n[[devices]]\nname = \"cpu\"\nkind = \"cpu\"\nworkers = 1",
+        path("room.rs")
+    );
+    let node = Node::start_with(folder.path(), &config);
+    let migrate = |node: &Node, to: &str| _ = ringhold(node, &["cluster", "migrate", "0-4095", "--to", to]).ends(0);
+    let posts = |node: &Node, key: &str| {
+        ringhold(node, &["actor", "inspect", "room", key, "--json"]).ends(0).json()["state"]["posts"].take()
+    };
+    let begin_again = |node: &Node| {
+        ringhold(node, &["actor", "delete", "room", "--where", "posts.len > 0", "--yes"]).ends(0);
+        ringhold(node, &["devices", "retry", "gpu"]).ends(0);
+        runs_on(node, "emulated");
+    };
+    runs_on(&node, "emulated");
+    migrate(&node, "0");
+
+    // One room crosses the limit of a state under load, between messages for others.
+    let texts: Vec<String> = (0..400).map(|number| format!("{number:0>1000}")).collect();
+    let rows = texts.iter().enumerate().map(|(number, text)| format!("big,ada,{text}\nsmall{},bob,hi\n", number % 20));
+    let rows: Vec<String> = rows.collect();
+    let load = |node: &Node, rows: &[String]| {
+        fs::write(path("posts.csv"), format!("_name,by,text\n{}", rows.concat())).unwrap();
+        ringhold(node, &["actor", "tell", "room", "Post", "--file", &path("posts.csv")]).ends(0);
+    };
+    load(&node, &rows[..100]);
+    assert_eq!(posts(&node, "big"), json!(texts[..100]));
+    assert_eq!(runs_on(&node, "emulated")["backends"][0]["breaker"], "closed");
+    load(&node, &rows[100..]);
+    let is_whole = |node: &Node| {
+        assert!(posts(node, "big") == json!(texts));
+        assert_eq!(list(node, &["--where", "posts.len = 20", "--columns", "_name"]).len(), 20);
+    };
+    is_whole(&node);
+    has_outgrown(&node, "262144 bytes for a state");
+
+    // The kernel cannot restore that room: on request, after a restart, or when its shard arrives.
+    ringhold(&node, &["devices", "retry", "gpu"]).ends(0);
+    until("the second attempt", || (runs_on(&node, "cpu")["checkpoints"]["moves"].as_u64() > Some(2)).then_some(()));
+    is_whole(&node);
+    node.kill();
+    let node = Node::start_with(folder.path(), &config);
+    has_outgrown(&node, "a state");
+    is_whole(&node);
+    migrate(&node, "1");
+    ringhold(&node, &["devices", "retry", "gpu"]).ends(0);
+    runs_on(&node, "emulated");
+    migrate(&node, "0");
+    has_outgrown(&node, "a state");
+    is_whole(&node);
+
+    begin_again(&node);
+    post(&node, "a", "ada", "short");
+    post(&node, "a", "ada", &texts[..100].concat());
+    assert!(posts(&node, "a") == json!(["short", texts[..100].concat()]));
+    has_outgrown(&node, "3036 bytes for a message");
+
+    begin_again(&node);
+    load(&node, &rows[..5]);
+    assert_eq!(
+        ringhold(&node, &["actor", "ask", "room", "big", "Read"]).ends(0).json(),
+        json!({"Posts": {"posts": texts[..5]}})
+    );
+    has_outgrown(&node, "3036 bytes for a message");
+    assert_eq!(ringhold(&node, &["deadletter", "list", "--json"]).ends(0).json()["matching"], 0);
 }

@@ -46,6 +46,6 @@ fn a_batch_stops_at_its_limit_and_a_huge_row_is_refused() {
     assert_eq!(http.get("/tables/page?columns=reads").lines(), [json!({"reads": replies.len()})]);
 
     http.post("/actors/page/2/tell", json!({"Write": {"doublings": 20}})).json(202);
-    http.get("/tables/page?sort=text%20desc").fails(400, "invalid", "exceeds 19 MiB");
+    http.get("/tables/page?sort=text%20desc").fails(409, "conflict", "exceeds 19 MiB");
     assert_eq!(http.get("/tables/page?sort=text%20desc&columns=reads").lines()[0], json!({"reads": 0}));
 }

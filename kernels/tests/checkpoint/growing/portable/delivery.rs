@@ -86,11 +86,7 @@ pub fn messages_timers_events_and_broadcasts_carry_values_that_grow(engine: Engi
     let of = &shop.addressed().schema.reply;
     let answer = json::from_bytes(of, &payload::split(of, answer).unwrap().0, &TypeNames::default());
     assert_eq!(answer, Some(words(&["soon", "on"])));
-    let key = shop.key(2).key;
-    let shard = Key::of_broadcast(ringhold_actor::id::shard_of(key));
-    let of = shop.addressed();
-    let message = json::to_bytes(&of.schema.message, &json!({"Hear": {"word": "all"}}), &TypeNames::default()).unwrap();
-    shop.push(Kind::Every, ActorId::new(of.type_id, shard), &payload::packed(&of.schema.message, message));
+    shop.send_json(Kind::Every, 2, &json!({"Hear": {"word": "all"}}));
     assert_eq!(shop.state_json(2)["heard"], json!(["soon", "on", "all"]));
 }
 

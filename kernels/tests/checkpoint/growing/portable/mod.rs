@@ -3,12 +3,13 @@
 
 pub mod delivery;
 pub mod expressions;
+pub mod hand_over;
 pub mod model;
 pub mod resting;
 
 use std::sync::{Arc, LazyLock};
 
-use ringhold_actor::id::{ActorId, FullKey, Key};
+use ringhold_actor::id::{ActorId, FullKey, Key, shard_of};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::message::{Header, Kind, Reason};
 use ringhold_actor::registry::{ActorType, Registry};
@@ -34,8 +35,11 @@ pub fn run_all(engine: Engine, seed: u64, steps: u32) {
     resting::a_broadcast_finds_the_key_of_an_empty_state(engine);
     if !is_cpu(engine) {
         resting::batches_give_the_bytes_of_a_cpu(engine, seed, steps);
-        resting::a_run_that_outgrows_the_device_changes_nothing(engine);
+        resting::without_a_hand_over_an_excess_is_a_fault(engine);
         resting::chunks_count_for_the_quota_and_are_used_again(engine);
+        hand_over::a_cpu_finishes_from_the_cut(engine, seed);
+        hand_over::a_long_message_waits_for_the_hand_over(engine);
+        hand_over::a_kernel_runs_nothing_if_its_initial_state_is_too_large(engine);
     }
 }
 
@@ -71,13 +75,20 @@ impl Shop {
         self.addressed().schema.key_type().parse(&key.to_string()).unwrap()
     }
 
-    pub fn send_json(&mut self, kind: Kind, key: u64, message: &Value) {
+    /// Returns the receiver and the payload of a message. A broadcast is for the key's shard.
+    fn encode(&self, kind: Kind, key: u64, message: &Value) -> (ActorId, Vec<u8>) {
         let (of, key) = (self.addressed(), self.key(key));
         let mut plain = json::to_bytes(&of.schema.message, message, &TypeNames::default()).unwrap();
         if kind != Kind::Every {
             key.write(&of.schema.message, &mut plain);
         }
-        self.push(kind, ActorId::new(of.type_id, key.key), &payload::packed(&of.schema.message, plain));
+        let to = if kind == Kind::Every { Key::of_broadcast(shard_of(key.key)) } else { key.key };
+        (ActorId::new(of.type_id, to), payload::packed(&of.schema.message, plain))
+    }
+
+    pub fn send_json(&mut self, kind: Kind, key: u64, message: &Value) {
+        let (to, payload) = self.encode(kind, key, message);
+        self.push(kind, to, &payload);
     }
 
     /// Returns the reply, or the reason for an error.

@@ -83,17 +83,10 @@ pub mod bell {
     pub fn handle(_state: &mut State, _message: Message, ctx: &mut Context) { ctx.reply(Reply::Rung); }
 }"#;
 
-fn start_carts(engine: Engine, records: &[u8]) -> Shop {
+pub fn start_carts(engine: Engine, records: &[u8]) -> Shop {
     let mut shop = start(engine, records);
     shop.address("cart");
     shop
-}
-
-fn broadcast(shop: &mut Shop, key: u64, message: &Value) {
-    let (of, shard) = (shop.addressed(), ringhold_actor::id::shard_of(shop.key(key).key));
-    let plain = json::to_bytes(&of.schema.message, message, &TypeNames::default()).unwrap();
-    let to = ActorId::new(of.type_id, Key::of_broadcast(shard));
-    shop.push(Kind::Every, to, &payload::packed(&of.schema.message, plain));
 }
 
 /// Reads a state in pieces, as a node does.
@@ -111,25 +104,24 @@ fn inspect(shop: &mut Shop, key: u64) -> Option<Value> {
     }
 }
 
-/// Sends messages without waiting, so that they share batches. Returns the sorted output.
-fn play(shop: &mut Shop, seed: u64, steps: u32) -> Vec<(u64, String)> {
-    let random = &mut Random(seed);
-    shop.output.clear();
-    for _ in 0..3 * steps {
-        let (key, n) = (random.below(12), random.below(40));
-        let add = json!({"Add": {"sku": format!("{n}{}", "é".repeat(n as usize % 9)), "price": n % 3}});
-        match random.below(40) {
-            0 => shop.send_json(Kind::Tell, key, &json!("Stop")),
-            1 => shop.send_json(Kind::Ask, key, &json!("Clear")),
-            2 => shop.send_json(Kind::Tell, key, &json!("Fail")),
-            3 => shop.send_json(Kind::Ask, key, &json!("Fail")),
-            4 => shop.send_json(Kind::Ask, key, &json!("Read")),
-            5 => broadcast(shop, key, &add),
-            6..20 => shop.send_json(Kind::Ask, key, &add),
-            _ => shop.send_json(Kind::Tell, key, &add),
-        }
+/// Returns the kind of a message, a cart's key, and the message.
+pub fn random_message(random: &mut Random) -> (Kind, u64, Value) {
+    let (key, n) = (random.below(12), random.below(40));
+    let add = json!({"Add": {"sku": format!("{n}{}", "é".repeat(n as usize % 9)), "price": n % 3}});
+    match random.below(40) {
+        0 => (Kind::Tell, key, json!("Stop")),
+        1 => (Kind::Ask, key, json!("Clear")),
+        2 => (Kind::Tell, key, json!("Fail")),
+        3 => (Kind::Ask, key, json!("Fail")),
+        4 => (Kind::Ask, key, json!("Read")),
+        5 => (Kind::Every, key, add),
+        6..20 => (Kind::Ask, key, add),
+        _ => (Kind::Tell, key, add),
     }
-    shop.settle();
+}
+
+/// Returns the output so far, sorted by its actors' keys.
+pub fn describe_output(shop: &Shop) -> Vec<(u64, String)> {
     let describe = |(header, payload): &(Header, Vec<u8>)| {
         let actor = if header.is(Kind::DeadLetter) { header.to() } else { header.from() };
         (actor.key.0, format!("{:?} {:?} {payload:?}", header.kind(), header.reason()))
@@ -137,6 +129,17 @@ fn play(shop: &mut Shop, seed: u64, steps: u32) -> Vec<(u64, String)> {
     let mut output: Vec<_> = shop.output.iter().map(describe).collect();
     output.sort();
     output
+}
+
+/// Sends messages without waiting, so that they share batches.
+fn play(shop: &mut Shop, seed: u64, steps: u32) -> Vec<(u64, String)> {
+    let random = &mut Random(seed);
+    for _ in 0..3 * steps {
+        let (kind, key, message) = random_message(random);
+        shop.send_json(kind, key, &message);
+    }
+    shop.settle();
+    describe_output(shop)
 }
 
 pub fn batches_give_the_bytes_of_a_cpu(engine: Engine, seed: u64, steps: u32) {
@@ -160,12 +163,13 @@ pub fn a_broadcast_finds_the_key_of_an_empty_state(engine: Engine) {
     let mut shop = start(engine, &[]);
     shop.address("bell");
     shop.ask_json(123, &json!("Ring")).unwrap();
-    broadcast(&mut shop, 123, &json!("Ring"));
+    shop.send_json(Kind::Every, 123, &json!("Ring"));
     assert_eq!(shop.actors().into_values().map(|(handled, faults, _)| (handled, faults)).collect::<Vec<_>>(), [(2, 0)]);
 }
 
-pub fn a_run_that_outgrows_the_device_changes_nothing(engine: Engine) {
+pub fn without_a_hand_over_an_excess_is_a_fault(engine: Engine) {
     let mut shop = start_carts(engine, &[]);
+    shop.device.segment.refuse_hand_over(true);
     shop.ask_json(1, &json!({"Fill": {"count": 80}})).unwrap();
     let before = shop.state_json(1);
     // These exceed a slot, the heap, and the limit of a state.
@@ -183,6 +187,7 @@ pub fn a_run_that_outgrows_the_device_changes_nothing(engine: Engine) {
     assert_eq!(letters.map(|(header, _)| header.reason()).collect::<Vec<_>>(), [Some(Reason::FaultTooLarge)]);
     shop.address("till");
     assert_eq!(shop.state_json(1), before);
+    assert_eq!(shop.device.link.outgrown(), None);
 }
 
 pub fn chunks_count_for_the_quota_and_are_used_again(engine: Engine) {
@@ -197,10 +202,10 @@ pub fn chunks_count_for_the_quota_and_are_used_again(engine: Engine) {
     let mut tables = Vec::new();
     for _ in 0..8 {
         assert_eq!(fill(&mut shop, 150), Ok(()));
-        shop.run_until(|shop| (13_000..20_000).contains(&charged(shop)));
+        shop.run_until(|shop| (13_000..20_000).contains(&charged(shop)) && shop.charged_bytes() >= 13_000);
         assert_eq!(fill(&mut shop, 200), Err(Reason::OverQuota));
         shop.ask_json(1, &json!("Stop")).unwrap();
-        shop.run_until(|shop| charged(shop) == 0);
+        shop.run_until(|shop| charged(shop) + shop.charged_bytes() == 0);
         tables.push(shop.device.link.read()[0].table_bytes);
     }
     assert_eq!(tables[0], tables[7]);

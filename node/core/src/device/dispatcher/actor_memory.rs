@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use ringhold_actor::id::TypeId;
+use ringhold_actor::message::PLAIN_BYTES_MAX;
 use ringhold_actor::registry::Registry;
 use ringhold_kernels::link::{Link, Reading};
-use ringhold_kernels::ring_kernel::Plan;
-use ringhold_kernels::table::SLOT_BYTES;
+use ringhold_kernels::ring_kernel::{self, Plan};
 
 use super::Journal;
 
@@ -172,7 +172,9 @@ impl ActorMemory {
     #[cold]
     fn actor_bytes(&self, of: TypeId) -> u64 {
         let (Some(plan), Some(of)) = (&self.plan, self.registry.get(of)) else { return 0 };
-        let slot_bytes = (SLOT_BYTES + of.state_bytes.next_multiple_of(8) + of.cuda_spare_bytes) as u64;
-        plan.page_bytes.div_ceil(plan.page_bytes / slot_bytes).max(self.indexed_bytes)
+        let slot_bytes = plan.page_bytes.div_ceil(plan.page_bytes / ring_kernel::slot_bytes(of));
+        // A state that grows may keep the whole message.
+        let stored_bytes = of.packing.initial().map_or(0, <[u8]>::len) + PLAIN_BYTES_MAX;
+        (slot_bytes + ring_kernel::chunk_bytes(of, stored_bytes)).max(self.indexed_bytes)
     }
 }

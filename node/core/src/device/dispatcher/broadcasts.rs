@@ -158,7 +158,7 @@ impl Dispatcher {
     ) -> Admitted {
         failpoint!(Failpoint::DropsResentBroadcasts => if sender.is_some_and(|sender| sender.again) { return Admitted::Taken });
         let Some(ring) = self.link.ring_pair_of(header.to().key) else { return self.refuse(Reason::NoDevice) };
-        if !self.link.holds(payload) || payload.len() > BROADCAST_BYTES_MAX + LABEL_BYTES {
+        if payload.len() > BROADCAST_BYTES_MAX + LABEL_BYTES {
             return self.refuse(Reason::TooLarge);
         }
         let mut header = numbered_as_first(header);

@@ -110,7 +110,7 @@ impl Dispatcher {
 
     /// Returns the limit on a type's replies. An ask to a type that exceeds it is refused, because its handler could not answer.
     pub(super) fn reply_bytes_max(&self) -> usize {
-        self.link.segment().shape().payload_bytes_max().min(VALUE_BYTES_MAX)
+        self.link.segment().shape().accepted_bytes_max().min(VALUE_BYTES_MAX)
     }
 
     /// Explains why an ask is refused, if its reply is too large.

@@ -293,6 +293,11 @@ impl Dispatcher {
         if self.is_shard_closed(header) || sender.is_some() && self.waits_for_quota(header) {
             return Admitted::Full;
         }
+        match self.link.check_length(header, payload) {
+            Ok(()) => {}
+            Err(Refused::Full) => return Admitted::Full,
+            Err(_) => return self.refuse(Reason::TooLarge),
+        }
         if header.is(Kind::Every) {
             return self.admit_broadcast(header, payload, sender, now);
         }
@@ -325,9 +330,7 @@ impl Dispatcher {
         if self.memory.is_short() && !again && !is_client_tell && !header.is(Kind::Inspect) {
             header = header.creating_nothing();
         }
-        let refused = if !self.link.holds(payload) {
-            Some(Refused::TooLarge)
-        } else if self.queues.is_clear() {
+        let refused = if self.queues.is_clear() {
             if self.journal.is_full(self.lanes.bytes(), sender.map(|sender| sender.at)) {
                 return Admitted::Full;
             }
@@ -416,7 +419,9 @@ impl Dispatcher {
             return letters.push(Undelivered::new(header, payload, reason));
         }
         // Queued messages are retried until there is room, so a message that can never fit would block all later ones.
-        if !self.link.holds(payload) {
+        let is_refused =
+            !header.is_for_dispatcher() && self.link.check_length(header, payload) == Err(Refused::TooLarge);
+        if is_refused || !self.link.holds(payload) {
             self.refuse(Reason::TooLarge);
             return letters.push(Undelivered::new(header, payload, Reason::TooLarge));
         }
@@ -555,6 +560,7 @@ impl Dispatcher {
             && !waits
             && self.moving.is_none()
             && self.link.is_quiet()
+            && self.link.outgrown().is_none()
     }
 
     /// Adds the crash history to the quarantined messages among the letters from index `first` on. Removes the ones

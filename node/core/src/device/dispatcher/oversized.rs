@@ -83,7 +83,7 @@ impl Oversized {
 impl Dispatcher {
     /// Keeps the message of a record if it is [oversized], and belongs to this device.
     pub(super) fn keep_if_oversized(&mut self, record: &Record<'_>, adoption: u64) {
-        if let Some((header, payload)) = oversized(record, self.link.segment().shape().payload_bytes_max())
+        if let Some((header, payload)) = oversized(record, self.link.segment().shape().accepted_bytes_max())
             && self.link.router().ring_pair_of_record(record).is_some()
         {
             self.oversized.push(&header, payload, adoption);

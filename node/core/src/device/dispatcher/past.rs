@@ -6,12 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use ringhold_actor::registry::ActorType;
 use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::link::{Link, Reading, TimingCounts, TypeFigures};
-use ringhold_kernels::table::{SLOT_BYTES, slot_bytes};
+use ringhold_kernels::ring_kernel;
+use ringhold_kernels::table::slot_bytes;
 
 use super::{Dispatcher, Totals};
 
 fn unpacked_bytes(of: &ActorType) -> u64 {
-    (SLOT_BYTES + of.state_bytes.next_multiple_of(8)) as u64
+    ring_kernel::slot_bytes(of) - of.cuda_spare_bytes as u64
 }
 
 /// The counters of the hosts that have exited.
@@ -68,23 +69,21 @@ impl Dispatcher {
         let workers = 0..segment.shape().workers as usize;
         let types = self.registry.types().iter().zip(self.link.type_counts()).enumerate();
         let bytes = types.map(|(index, (of, TypeFigures { actors, .. }))| {
-            if segment.shape().is_ring_kernel() {
-                return actors * unpacked_bytes(of);
-            }
+            let slot_bytes = if segment.shape().is_ring_kernel() { unpacked_bytes(of) } else { slot_bytes(of) as u64 };
             let blocks = workers.clone().map(|worker| segment.block_bytes(worker)[index].load(Relaxed));
-            actors * slot_bytes(of) as u64 + blocks.sum::<u64>()
+            actors * slot_bytes + blocks.sum::<u64>()
         });
         bytes.collect()
     }
 
     /// Returns the memory that the device's actors would need in a ring kernel, apart from its index.
     pub fn unpacked_bytes(&self) -> u64 {
-        self.registry
-            .types()
-            .iter()
-            .zip(self.link.type_counts())
-            .map(|(of, counts)| counts.actors * unpacked_bytes(of))
-            .sum()
+        let types = self.registry.types().iter().zip(self.link.type_counts()).zip(self.type_bytes());
+        let needed = types.map(|((of, counts), held_bytes)| {
+            let least = counts.actors * (unpacked_bytes(of) + ring_kernel::chunk_bytes(of, 1));
+            if of.packing.grows() { least.max(held_bytes) } else { least }
+        });
+        needed.sum()
     }
 
     /// Returns the sums of [`Dispatcher::type_counts`] over the `committed` types, and over the `fast` ones.

@@ -50,7 +50,7 @@ pub struct Breakers {
     limits: Limits,
     breakers: Vec<Breaker>,
     current: usize,
-    /// The reason for an operator's pending request to leave the current backend.
+    /// The reason for a pending request to leave the current backend.
     leaving: Option<String>,
 }
 
@@ -181,6 +181,16 @@ impl Breakers {
         let to = self.others().find(|other| self.may_be_used(*other, now))?;
         self.leaving = Some(why.into());
         Some(to)
+    }
+
+    /// Like [`Breakers::leave`], for a reason that rules out every backend but the last.
+    pub fn leave_for_last(&mut self, now: Duration, why: &str) {
+        let last = self.breakers.len() - 1;
+        for backend in self.others().filter(|other| *other != last) {
+            self.open(backend, now, true, why, 0.0);
+        }
+        self.make_due(last, now);
+        self.leaving = Some(why.into());
     }
 
     /// Returns all backends except the current one, in order of preference.
@@ -365,6 +375,17 @@ mod tests {
         assert_eq!(fails(&mut breakers, 2_000_000), Verdict::Move(1));
         assert_eq!(breakers.state(0), &State::Open { why: "by hand".into(), until: None });
         assert_eq!(Breakers::new(LIMITS, 1).leave(at(0), "by hand"), None);
+    }
+
+    #[test]
+    fn a_device_that_has_outgrown_its_gpu_tries_no_other() {
+        let mut breakers = Breakers::new(LIMITS, 3);
+        breakers.leave_for_last(at(0), "too large");
+        assert_eq!(breakers.trial(at(0)), Some(2));
+        breakers.trial_succeeded(2, at(1));
+        assert_eq!(breakers.state(0), &State::Open { why: "too large".into(), until: None });
+        assert_eq!(breakers.trial(at(1_000_000)), None);
+        assert_eq!((breakers.retry(at(1_000_000)), breakers.trial(at(1_000_000))), (2, Some(0)));
     }
 
     #[test]

@@ -325,7 +325,7 @@ impl Device {
             let ring_pair_of = |record: &Record<'_>| router.ring_pair_of_record(record);
             let limits = HostLimits {
                 ring_pairs,
-                payload_bytes_max: shape.payload_bytes_max(),
+                payload_bytes_max: shape.accepted_bytes_max(),
                 is_ring_kernel: shape.is_ring_kernel(),
             };
             let (actors, is_stale) =

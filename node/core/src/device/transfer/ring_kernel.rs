@@ -1,4 +1,4 @@
-//! Converts actors' records for a ring kernel, whose states are never [packed](ringhold_actor::schema::packed). Checkpoints and moves
+//! Converts actors' records for a ring kernel, where only states that grow are [packed](ringhold_actor::schema::packed). Checkpoints and moves
 //! thus have the same records for every kind of device. Also finds the room that stored messages need in its slots.
 
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl StatePacker {
     }
 }
 
-/// Appends a record with its state unpacked. `bytes` are those of the record.
+/// Appends a record with its state unpacked, unless that grows. `bytes` are those of the record.
 pub(crate) fn push_unpacked(
     out: &mut Vec<u8>,
     registry: &Registry,
@@ -56,7 +56,7 @@ pub(crate) fn push_unpacked(
 ) -> Result<(), CheckpointError> {
     match *record {
         Record::Actor { id, handled, faults, state: Stored::Packed(packed) }
-            if let Some(of) = registry.get(id.type_id) =>
+            if let Some(of) = registry.get(id.type_id).filter(|of| !of.packing.grows()) =>
         {
             let zeros = checkpoint::push_actor(out, id, handled, faults, of.state_bytes);
             of.packing

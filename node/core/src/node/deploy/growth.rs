@@ -59,7 +59,7 @@ pub(super) fn sample(
 /// The actors that a node has now.
 pub(super) struct Running<'a> {
     pub types: &'a [ActorType],
-    /// Whether a device is a ring kernel. Every actor then counts with its whole layout.
+    /// Whether a device is a ring kernel. Every actor then counts with its whole layout, unless that grows.
     pub is_unpacked: bool,
 }
 
@@ -72,10 +72,14 @@ pub(super) fn check(
 ) -> Result<(), Failed> {
     let (mut before, mut after) = (0, 0);
     for of in running.types {
-        before += if running.is_unpacked { of.actors * of.schema.state.size() as u64 } else { of.memory_bytes };
+        before += if running.is_unpacked && !of.schema.state.grows() {
+            of.actors * of.schema.state.size() as u64
+        } else {
+            of.memory_bytes
+        };
         let Some(next) = next.by_name(&of.schema.name) else { continue };
         after += match next.packing.initial() {
-            _ if running.is_unpacked => of.actors * next.state_bytes as u64,
+            _ if running.is_unpacked && !next.packing.grows() => of.actors * next.state_bytes as u64,
             None => of.actors * slot_bytes(next) as u64,
             Some(initial) => {
                 // Actors that no checkpoint has yet grow at least by their new fields.

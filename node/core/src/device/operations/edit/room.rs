@@ -9,9 +9,9 @@ use ringhold_actor::outbox::{Owners, shard_of};
 use ringhold_actor::registry::{ActorType, Registry};
 use ringhold_actor::tenant::Tenant;
 use ringhold_kernels::checkpoint::Stored;
-use ringhold_kernels::ring_kernel::Plan;
+use ringhold_kernels::ring_kernel::{self, Plan};
 use ringhold_kernels::segment::Segment;
-use ringhold_kernels::table::{self, SLOT_BYTES};
+use ringhold_kernels::table;
 
 /// How much of a ring kernel's memory for actors an import may fill. The rest is for actors that messages create.
 const KERNEL_FILLED_PERCENT: u64 = 80;
@@ -40,6 +40,8 @@ pub(super) struct Room {
     kernel: Option<Plan>,
     /// Actors of all tenants, by worker and then by type.
     actors: Vec<Vec<u64>>,
+    /// The size of their chunks in a ring kernel.
+    chunk_bytes: u64,
     /// Timers, by worker.
     timers: Vec<u64>,
     /// The number of the tenant's actors, and their size.
@@ -63,6 +65,7 @@ impl Room {
             owners: segment.owners(),
             kernel: (table_bytes > 0).then(|| Plan::with_table_bytes(table_bytes, &registry, shape)),
             actors: vec![vec![0; types]; shape.workers as usize],
+            chunk_bytes: 0,
             timers: vec![0; shape.workers as usize],
             tenant_actors: 0,
             tenant_bytes: 0,
@@ -89,6 +92,7 @@ impl Room {
         let worker = self.actors.get_mut(usize::from(self.owners.of_shard(shard_of(key))));
         if let (Some(worker), Some((_, index, is_tenants))) = (worker, self.last) {
             worker[index] += 1;
+            self.chunk_bytes += ring_kernel::chunk_bytes(&self.registry.types()[index], state.bytes().len());
             if is_tenants {
                 self.tenant_actors += 1;
                 self.tenant_bytes += self.actor_bytes(&self.registry.types()[index], state);
@@ -109,6 +113,8 @@ impl Room {
         let [old, new] = [old, new].map(|state| self.actor_bytes(&self.registry.types()[index], state) as i64);
         self.tenant_bytes = self.tenant_bytes.saturating_add_signed(new - old);
         self.added_bytes += new - old;
+        // In a ring kernel, only the chunks differ.
+        self.chunk_bytes = self.chunk_bytes.saturating_add_signed(new - old);
     }
 
     pub fn count_timer(&mut self, sender: Key) {
@@ -146,7 +152,11 @@ impl Room {
     }
 
     fn actor_bytes(&self, of: &ActorType, state: Stored<'_>) -> u64 {
-        if self.kernel.is_some() { kernel_slot_bytes(of) } else { table::actor_bytes(of, state.bytes().len()) as u64 }
+        let stored_bytes = state.bytes().len();
+        match self.kernel {
+            Some(_) => ring_kernel::slot_bytes(of) + ring_kernel::chunk_bytes(of, stored_bytes),
+            None => table::actor_bytes(of, stored_bytes) as u64,
+        }
     }
 
     fn check_quota(&self, created: u64) -> Result<(), String> {
@@ -162,9 +172,11 @@ impl Room {
 
     /// Each worker has its own index, and allocates whole pages for each type.
     fn check_kernel(&self, plan: &Plan, created: u64) -> Result<(), String> {
-        let pages_of = |(actors, of): (&u64, &ActorType)| actors.div_ceil(plan.page_bytes / kernel_slot_bytes(of));
+        let pages_of =
+            |(actors, of): (&u64, &ActorType)| actors.div_ceil(plan.page_bytes / ring_kernel::slot_bytes(of));
         let pages: u64 =
             self.actors.iter().flat_map(|worker| worker.iter().zip(self.registry.types())).map(pages_of).sum();
+        let pages = pages + self.chunk_bytes.div_ceil(plan.page_bytes);
         let fullest: u64 = self.actors.iter().map(|worker| worker.iter().sum()).max().unwrap_or(0);
         let percent = (pages * 100 / u64::from(plan.pages)).max(fullest * 100 / plan.actors_per_worker());
         match percent <= KERNEL_FILLED_PERCENT {
@@ -187,10 +199,6 @@ impl Room {
             _ => Ok(()),
         }
     }
-}
-
-fn kernel_slot_bytes(of: &ActorType) -> u64 {
-    (SLOT_BYTES + of.state_bytes.next_multiple_of(8) + of.cuda_spare_bytes) as u64
 }
 
 /// Names the cause of an import's need for memory.

@@ -11,6 +11,7 @@
 //! A host that must first compile its kernel is replaced by one on the CPU, and becomes such a trial.
 
 mod losses;
+mod outgrown;
 mod tentative;
 mod trial;
 
@@ -74,6 +75,8 @@ struct Supervision {
     has_warned: bool,
     /// Whether the device has left a tentative GPU because of its last failure.
     has_rejected: bool,
+    /// Whether the device is leaving its current host, which is outgrown.
+    is_handing_over: bool,
     origin: Instant,
     restored: u64,
     /// The last progress of the starting host's compiler.
@@ -108,6 +111,7 @@ impl Device {
             was_slow: false,
             has_warned: false,
             has_rejected: false,
+            is_handing_over: false,
             device: self,
             outlet,
             failure,
@@ -231,7 +235,9 @@ impl Supervision {
             let event = self.report_failure(event);
             resumes = matches!(event, Event::Resume);
             effects = self.supervisor.step(self.observed.look(self.now()), event);
-            if matches!(self.supervisor.state(), State::Running { .. }) {
+            if effects.is_empty() && self.hand_over_if_outgrown().await {
+                (effects, resumes) = (vec![Effect::Launch], device.is_quiesced());
+            } else if matches!(self.supervisor.state(), State::Running { .. }) {
                 self.follow_trial().await;
             }
         }
@@ -447,6 +453,7 @@ impl Supervision {
     /// Starts a term, after switching to the next backend if the device is leaving the current one.
     fn launch(&mut self) -> Event {
         let device = self.device.clone();
+        self.is_handing_over = false;
         if let Some(to) = self.next.take()
             && let Err(e) = self.switch_backend(to)
         {

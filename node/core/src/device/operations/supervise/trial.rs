@@ -62,6 +62,14 @@ impl Supervision {
         tracing::info!(device = device.name, "running on the CPU until {name} is ready: {why}");
         self.backends[from].host.kill();
         self.backends[from].host.over().await;
+        self.continue_on(cpu);
+        self.deferred = Some(from);
+        true
+    }
+
+    /// Makes the next launch start a host of the CPU. The starting host has exited.
+    pub(super) fn continue_on(&mut self, cpu: usize) {
+        let device = self.device.clone();
         let mut out = Outcome::default();
         {
             let _carry = device.pump.hold();
@@ -70,13 +78,12 @@ impl Supervision {
         }
         device.checkpointing.wake_collector();
         self.supervisor.taken_over(self.observed.look(self.now()), self.backends[cpu].limits.clone());
-        (self.next, self.next_start, self.deferred) = (Some(cpu), "backend_changed", Some(from));
+        (self.next, self.next_start) = (Some(cpu), "backend_changed");
         // If the CPU fails, the device returns to its GPU.
         self.has_run = true;
-        true
     }
 
-    fn fits_ram(&self) -> bool {
+    pub(super) fn fits_ram(&self) -> bool {
         let Some(checkpointer) = self.device.checkpointing.get() else { return false };
         let epoch = self.device.dispatcher.lock().journal.epoch();
         let chain = checkpointer.options.store.chain(&checkpointer.stored_as, epoch).unwrap_or_default();
@@ -210,6 +217,7 @@ impl Supervision {
         restore(&device, term);
         drop(cut);
         self.breakers.trial_succeeded(backend, self.now());
+        let was_outgrown = std::mem::take(&mut self.is_handing_over);
         // Its kernel runs, so waiting on the CPU would not help.
         self.was_slow = true;
         self.supervisor.taken_over(self.observed.now(), self.takeover_limits());
@@ -222,6 +230,7 @@ impl Supervision {
             why: match backend < from {
                 true if compiled.is_some() => format!("the ring kernel for {to} is compiled"),
                 true => format!("{to} is available again"),
+                false if was_outgrown => format!("a value has outgrown {from_name}"),
                 false => format!("asked to leave {from_name}"),
             },
             moved: true,
@@ -234,6 +243,7 @@ impl Supervision {
     }
 
     pub(super) fn retry(&mut self) {
+        self.is_handing_over = false;
         let due = self.breakers.retry(self.now());
         tracing::info!(device = self.device.name, "asked to retry {due} backends");
     }

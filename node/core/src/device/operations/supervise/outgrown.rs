@@ -1,0 +1,56 @@
+//! Moves a device to its CPU fallback when a value has [outgrown](Outgrown) its ring kernel. It returns on an operator's request.
+//!
+//! A running kernel pauses, and is left at a cut, like a backend that an operator wants to leave. One that cannot restore its initial
+//! state has run nothing, and is replaced at once.
+
+use ringhold_kernels::segment::Outgrown;
+
+use super::{Supervision, end};
+use crate::device::hosts::breaker::Verdict;
+use crate::device::hosts::supervisor::{Remedy, State};
+
+impl Supervision {
+    /// Begins the hand-over, if the current host needs one. Returns whether the host was ended. The caller then launches the next.
+    pub(super) async fn hand_over_if_outgrown(&mut self) -> bool {
+        let from = self.breakers.current();
+        if self.backends[from].shape.hands_over == 0 || self.is_handing_over {
+            return false;
+        }
+        let (outgrown, segment) = {
+            let mut dispatcher = self.device.dispatcher.lock();
+            (dispatcher.link().outgrown(), dispatcher.link().segment().clone())
+        };
+        let is_running = matches!(self.supervisor.state(), State::Running { .. });
+        let is_starting = matches!(self.supervisor.state(), State::Starting { .. });
+        match outgrown {
+            None if is_running => segment.refuse_hand_over(!self.fits_ram()),
+            Some(outgrown) if is_running => _ = self.leave_for_cpu(outgrown).await,
+            Some(outgrown) if is_starting && outgrown.is_restored => {
+                let why = self.leave_for_cpu(outgrown).await;
+                let Verdict::Move(cpu) = self.breakers.fail_over(self.now(), Remedy::GiveUp, &why, 0.0) else {
+                    unreachable!("the CPU is due")
+                };
+                let device = self.device.clone();
+                end(&mut self.backends[from], || _ = device.leave()).await;
+                self.continue_on(cpu);
+                return true;
+            }
+            _ => {}
+        }
+        false
+    }
+
+    /// Returns the reason, as the status shows it.
+    async fn leave_for_cpu(&mut self, Outgrown { actor, limit, limit_bytes, .. }: Outgrown) -> String {
+        self.abandon_trial().await;
+        let (device, from) = (&self.device.name, &self.backends[self.breakers.current()].name);
+        let why = format!("`{}` exceeds its limit of {limit_bytes} bytes for {limit}", self.device.name_of(&actor));
+        tracing::warn!(
+            device,
+            "device `{device}` moves from {from} to the CPU, because {why}. To move it back, run `ringhold devices retry {device}`"
+        );
+        self.breakers.leave_for_last(self.now(), &why);
+        self.is_handing_over = true;
+        why
+    }
+}
