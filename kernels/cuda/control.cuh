@@ -124,7 +124,7 @@ struct Controller {
         // Relaxed, at both scopes, all: the workers acquire the held types themselves, and a pause may begin a little late.
         const bool holds = load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::timer_holds)) != 0;
         const bool is_outgrown = shape::heap_bytes != 0 && load_relaxed_gpu(&memory.growth(0).is_outgrown) != 0;
-        const bool pauses = (load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::pause)) != 0 || is_outgrown) && !asks &&
+        const bool pauses = ((load_relaxed_sys(memory.host<u32>(shape::segment_node + segment::node::pause)) != 0 && !asks) || is_outgrown) &&
                             asked == 0 && (u32)load_relaxed_gpu(&control.sweeps.word) == 0;
         wishes = (wishes & ~(wish::hold_timers | wish::pause)) | (holds ? wish::hold_timers : 0) | (pauses ? wish::pause : 0);
         if (asked == shape::stop_at_once) wishes |= wish::leave;

@@ -94,6 +94,10 @@ RH_OUTLINE bool admit(Running& running, u32 type_index, u32 at, u32 to) {
         return false;
     }
     if (header.kind == inspect && header.reason == actor_stopped) {
+        if (running.actor() != nullptr && !can_find_askers(*running.slot) && may_hand_over(worker.memory)) {
+            hand_over(*running.slot, place, Limit::heap);
+            return false;
+        }
         if (stop_actor(running.actor(), type_index, message, at + 1, to)) running.stop();
         return false;
     }

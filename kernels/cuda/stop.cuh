@@ -59,6 +59,19 @@ RH_OUTLINE u64 mark_all_own(const Header& order, u32 from, u32 to) {
     return count;
 }
 
+// Returns false if an actor's state has askers, and is too large to be unpacked.
+RH_FN bool can_find_askers(Slot& slot) {
+    bool can = true;
+    with_type(slot.type_index, [&](auto tag) {
+        typedef typename decltype(tag)::Actor A;
+        if constexpr (A::state_has_askers && Grows<typename A::State>::value) {
+            Heap heap = thread_heap();
+            can = open_state<A>(slot, heap, heap) != nullptr;
+        }
+    });
+    return can;
+}
+
 // Obeys an order to stop an actor. `slot` is null if there is none. Returns whether the actor is to be freed. The asks in
 // its state then fail.
 RH_OUTLINE bool stop_actor(Slot* slot, u32 type_index, const Message& order, u32 from, u32 to) {

@@ -24,6 +24,9 @@ RH_WALK_SCALAR(float)
 RH_WALK_SCALAR(double)
 #undef RH_WALK_SCALAR
 
+// Only locals hold references, and those are only copied.
+template <class W, class T>
+RH_FN void walk(W&, T*&) {}
 template <class W>
 RH_FN void walk(W& walker, ActorId& id) {
     walker.scalar(id.key);

@@ -24,6 +24,8 @@ pub struct Declared {
     pub formers: Vec<(u32, u64)>,
     /// The size of every event, if it emits any.
     pub event_bytes: Option<usize>,
+    /// Whether it uses a text or a collection without a capacity.
+    pub grows: bool,
 }
 
 pub(crate) fn all(actors: &[Module], problems: &mut Problems) -> Vec<Declared> {
@@ -72,5 +74,5 @@ fn one(actor: &Module, problems: &mut Problems) -> Declared {
         formers::report(actor, error, problems);
     }
     let formers = formers.iter().map(|former| (former.version, former.layout_hash)).collect();
-    Declared { schema, version: actor.version, formers, event_bytes }
+    Declared { schema, version: actor.version, formers, event_bytes, grows: actor.grows_at.is_some() }
 }

@@ -193,7 +193,7 @@ pub fn chunk_bytes(of: &ActorType, stored_bytes: usize) -> u64 {
 
 /// No more threads of a worker run handlers.
 const HEAPS_MAX: u32 = 256;
-const HEAP_BYTES_MIN: u64 = 128 << 10;
+const HEAP_BYTES_MIN: u64 = 16 << 10;
 const HEAP_BYTES_MAX: u64 = 1 << 20;
 
 /// The maximum size of all pages together. A reference to an actor has 32 bits, in units of 8 bytes, and 0 means none.

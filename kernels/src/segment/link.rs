@@ -213,25 +213,23 @@ impl Link {
         &self.segment
     }
 
-    /// Returns whether the device can take the payload, now or after a hand-over.
+    /// Returns whether the rings can carry the payload.
     #[inline]
-    pub fn holds(&self, payload: &[u8]) -> bool {
-        payload.len() <= self.payload_bytes_max || payload.len() <= self.segment.shape().accepted_bytes_max()
+    pub fn carries(&self, payload: &[u8]) -> bool {
+        payload.len() <= self.payload_bytes_max
     }
 
-    /// Checks a new message. One that must wait for a hand-over requests it, and finds the ring full.
-    ///
-    /// # Errors
-    /// Also if the device does not hold the message, or [refuses](Segment::refuse_hand_over) the hand-over.
+    /// Returns whether the device can take the payload, now or after a hand-over. Pushing it requests that hand-over, and finds the
+    /// ring full.
     #[inline]
-    pub fn check_length(&mut self, header: &Header, payload: &[u8]) -> Result<(), Refused> {
-        if payload.len() <= self.payload_bytes_max {
-            Ok(())
-        } else if self.segment.node().refuses_hand_over.load(Relaxed) != 0 {
-            Err(Refused::TooLarge)
-        } else {
-            Err(self.refuse_long(header, payload))
-        }
+    pub fn holds(&self, payload: &[u8]) -> bool {
+        self.carries(payload) || payload.len() <= self.segment.shape().accepted_bytes_max()
+    }
+
+    /// Requests the hand-over for a new message that the rings cannot carry. Returns false if the device does not hold the message, or
+    /// [refuses](Segment::refuse_hand_over) the hand-over.
+    pub fn request_hand_over(&mut self, header: &Header, payload: &[u8]) -> bool {
+        self.segment.node().refuses_hand_over.load(Relaxed) == 0 && self.refuse_long(header, payload) == Refused::Full
     }
 
     #[cold]
@@ -264,7 +262,7 @@ impl Link {
     /// Works like [`Link::push`], for a caller that knows the [ring pair](Link::ring_pair_of).
     #[inline(always)]
     pub fn push_to(&mut self, ring_pair: usize, header: &Header, payload: &[u8]) -> Result<(), Refused> {
-        if payload.len() > self.payload_bytes_max {
+        if !self.carries(payload) {
             return Err(self.refuse_long(header, payload));
         }
         let ring = &mut self.ingress[ring_pair];

@@ -36,12 +36,12 @@ fn actor_json(Declared { schema, version, formers, event_bytes, .. }: &Declared)
     })
 }
 
-/// Returns the smallest slot of a GPU that holds all messages, replies and events.
+/// Returns the smallest slot of a GPU that holds all messages, replies and events, or the largest if values grow.
 fn slot_bytes(actors: &[Declared]) -> Option<usize> {
-    let sizes = actors.iter().flat_map(|Declared { schema, event_bytes, .. }| {
-        let [message, reply] =
-            [&schema.message, &schema.reply].map(|ty| if ty.grows() { PLAIN_BYTES_MAX } else { ty.size() });
-        [message, reply, event_bytes.filter(|_| !schema.reply.grows()).unwrap_or(0)]
+    let sizes = actors.iter().flat_map(|Declared { schema, event_bytes, grows, .. }| {
+        let [message, reply] = [&schema.message, &schema.reply].map(|ty| if ty.grows() { 0 } else { ty.size() });
+        let event = event_bytes.filter(|_| !schema.reply.grows()).unwrap_or(0);
+        [message, reply, event, if *grows { PLAIN_BYTES_MAX } else { 0 }]
     });
     slot_bytes_for(sizes.max().unwrap_or(0))
 }

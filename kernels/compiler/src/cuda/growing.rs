@@ -32,7 +32,7 @@ pub fn handle(module: &Module, id: usize) -> Option<String> {
 
 /// Defines `walk` for a struct or an enum, if the module needs it.
 pub fn walk(module: &Module, ty: &Ty) -> String {
-    if module.grows_at.is_none() || layout::has_references(module, ty) || layout::growing(module, ty).is_some() {
+    if module.grows_at.is_none() || layout::growing(module, ty).is_some() {
         return String::new();
     }
     let name = names::ty(module, ty);

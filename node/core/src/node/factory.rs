@@ -9,7 +9,7 @@ use ringhold_actor::message::{PLAIN_BYTES_MAX, slot_bytes_for};
 use ringhold_actor::registry::{ActorType, Registry, TooLarge};
 use ringhold_cluster::jobs::Jobs;
 use ringhold_kernels::gpu::budget;
-use ringhold_kernels::ring_kernel::{Plan, THREADS_MIN};
+use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
 use ringhold_kernels::segment::{Framing, Shape};
 use ringhold_storage::checkpoints::Checkpoints;
 use ringhold_wire::network::{BoxFuture, Network};
@@ -281,8 +281,8 @@ pub fn shape(config: &Config, registry: &Registry, kind: DeviceKind, workers: us
     let (slot_bytes, inbox_slots) = match framing {
         Framing::Slots => (queues.slot_bytes, queues.inbox_slots),
         Framing::Flits => {
-            let has_growing_values = registry.types().iter().any(|of| of.messages.grows() || of.replies.grows());
-            let largest = slot_bytes_for(PLAIN_BYTES_MAX).filter(|_| has_growing_values);
+            // Then the fewest values outgrow a slot, and every piece of an inspected state that the fallback makes fits.
+            let largest = slot_bytes_for(PLAIN_BYTES_MAX).filter(|_| registry.grows());
             let slot_bytes = largest.map_or(long_slot_bytes, |bytes| bytes as u32);
             (slot_bytes, budget::inbox_slots(queues.inbox_slots, slot_bytes, queues.batch_messages))
         }
@@ -312,7 +312,8 @@ pub fn actors_bytes(config: &Config, registry: &Registry, device: &DeviceConfig)
         DeviceKind::Auto | DeviceKind::Cpu => None,
         DeviceKind::Cuda | DeviceKind::Emulated => {
             let shape = shape(config, registry, device.kind, workers(device.workers));
-            let plan = Plan::divide(device.memory_bytes?, THREADS_MIN, registry, &shape);
+            let plan =
+                Plan::divide(device.memory_bytes?, ring_kernel::threads(registry, THREADS_MIN), registry, &shape);
             Some(plan.table_bytes(shape.workers))
         }
     }

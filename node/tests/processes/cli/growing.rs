@@ -158,7 +158,9 @@ fn a_value_that_outgrows_a_ring_kernel_moves_its_device_to_the_cpu() {
         runs_on(node, "emulated");
     };
     runs_on(&node, "emulated");
-    migrate(&node, "0");
+    ringhold(&node, &["cluster", "settings", "rebalance=manual"]).ends(0);
+    let others: Vec<String> = (1..4_096).step_by(2).map(|shard| shard.to_string()).collect();
+    ringhold(&node, &["cluster", "migrate", &others.join(","), "--to", "0"]).ends(0);
 
     // One room crosses the limit of a state under load, between messages for others.
     let texts: Vec<String> = (0..400).map(|number| format!("{number:0>1000}")).collect();
@@ -180,8 +182,9 @@ fn a_value_that_outgrows_a_ring_kernel_moves_its_device_to_the_cpu() {
     has_outgrown(&node, "262144 bytes for a state");
 
     // The kernel cannot restore that room: on request, after a restart, or when its shard arrives.
+    let host = runs_on(&node, "cpu")["pid"].take();
     ringhold(&node, &["devices", "retry", "gpu"]).ends(0);
-    until("the second attempt", || (runs_on(&node, "cpu")["checkpoints"]["moves"].as_u64() > Some(2)).then_some(()));
+    until("another host", || (runs_on(&node, "cpu")["pid"] != host).then_some(()));
     is_whole(&node);
     node.kill();
     let node = Node::start_with(folder.path(), &config);

@@ -36,6 +36,7 @@ fn copies() -> impl Iterator<Item = Case> {
         ),
         ("let mut a = List::from([1u8]); let b = { let c = a; c }; a[0] = 2; (a, b)", json!([[2], [1]])),
         ("let mut a = List::from([1u8]); let b = { let c = a; let d = c; (d, 0u8) }; a[0] = 2; (a, b.0)", json!([[2], [1]])),
+        ("let n = 3u8; let a = (&n, List::from([1u8])); let mut b = a; b.1[0] = *b.0; (a.1, b.1)", json!([[1], [3]])),
         ("let mut a = List::from([1u8]); let r = &a; let b = *r; a[0] = 2; (a, b)", json!([[2], [1]])),
         ("let mut a = List::from([1u8, 2]); for n in a { a[1] = 5; a.push(n); } (a, a)", json!([[1, 5, 1, 2], [1, 5, 1, 2]])),
         ("let mut a = List::from([1u8]); let b = a; a = pushed(a); a[0] = 2; (a, b)", json!([[2, 9], [1]])),

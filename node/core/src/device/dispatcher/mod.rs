@@ -293,10 +293,12 @@ impl Dispatcher {
         if self.is_shard_closed(header) || sender.is_some() && self.waits_for_quota(header) {
             return Admitted::Full;
         }
-        match self.link.check_length(header, payload) {
-            Ok(()) => {}
-            Err(Refused::Full) => return Admitted::Full,
-            Err(_) => return self.refuse(Reason::TooLarge),
+        if !self.link.carries(payload) {
+            return if self.request_hand_over(header, payload) {
+                Admitted::Full
+            } else {
+                self.refuse(Reason::TooLarge)
+            };
         }
         if header.is(Kind::Every) {
             return self.admit_broadcast(header, payload, sender, now);
@@ -419,9 +421,12 @@ impl Dispatcher {
             return letters.push(Undelivered::new(header, payload, reason));
         }
         // Queued messages are retried until there is room, so a message that can never fit would block all later ones.
-        let is_refused =
-            !header.is_for_dispatcher() && self.link.check_length(header, payload) == Err(Refused::TooLarge);
-        if is_refused || !self.link.holds(payload) {
+        let is_taken = if header.is_for_dispatcher() {
+            self.link.holds(payload)
+        } else {
+            self.link.carries(payload) || self.request_hand_over(header, payload)
+        };
+        if !is_taken {
             self.refuse(Reason::TooLarge);
             return letters.push(Undelivered::new(header, payload, Reason::TooLarge));
         }

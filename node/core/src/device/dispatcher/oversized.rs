@@ -81,6 +81,13 @@ impl Oversized {
 }
 
 impl Dispatcher {
+    /// Requests a hand-over to the CPU for a new message that no slot takes. Returns false if the message must be refused instead.
+    #[cold]
+    pub(super) fn request_hand_over(&mut self, header: &Header, payload: &[u8]) -> bool {
+        let grows = self.registry.get(header.to().type_id).is_some_and(|of| of.messages.grows());
+        grows && !header.is(Kind::Every) && self.link.request_hand_over(header, payload)
+    }
+
     /// Keeps the message of a record if it is [oversized], and belongs to this device.
     pub(super) fn keep_if_oversized(&mut self, record: &Record<'_>, adoption: u64) {
         if let Some((header, payload)) = oversized(record, self.link.segment().shape().accepted_bytes_max())

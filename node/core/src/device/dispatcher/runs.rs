@@ -58,6 +58,7 @@ impl Dispatcher {
         while let Some((mut header, payload, after)) = split_first(rest)
             && (header.is(Kind::Tell) || header.is(Kind::Ask) && pending.asks.len() < asks_max && !is_long(&header))
             && is_plain(&header)
+            && link.carries(payload)
         {
             if link.ring_pair_of(header.to().key).is_none_or(|ring| !queues.flow().is_open(ring))
                 || !memory.has_credit(link, journal)
@@ -104,6 +105,7 @@ impl Dispatcher {
         while let Some((header, payload, after)) = split_first(rest)
             && !header.is_for_dispatcher()
             && is_here(&header)
+            && link.carries(payload)
         {
             *clock = clock.merge(Hlc(header.hlc));
             if queues.push(link, journal, &header, payload).is_err() {

@@ -359,6 +359,7 @@ impl Supervision {
         {
             return event;
         }
+        self.leave_if_outgrown();
         let why = self.supervisor.condemned().unwrap_or(&over.how).to_owned();
         let verdict = if is_tentative {
             self.reject(&over, &why)

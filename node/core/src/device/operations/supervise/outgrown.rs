@@ -9,6 +9,11 @@ use super::{Supervision, end};
 use crate::device::hosts::breaker::Verdict;
 use crate::device::hosts::supervisor::{Remedy, State};
 
+/// Returns the reason for the move, as the device's last recovery shows it.
+pub(super) fn reason(backend: &str) -> String {
+    format!("a value has outgrown {backend}")
+}
+
 impl Supervision {
     /// Begins the hand-over, if the current host needs one. Returns whether the host was ended. The caller then launches the next.
     pub(super) async fn hand_over_if_outgrown(&mut self) -> bool {
@@ -24,9 +29,15 @@ impl Supervision {
         let is_starting = matches!(self.supervisor.state(), State::Starting { .. });
         match outgrown {
             None if is_running => segment.refuse_hand_over(!self.fits_ram()),
-            Some(outgrown) if is_running => _ = self.leave_for_cpu(outgrown).await,
+            Some(outgrown) if is_running => {
+                self.abandon_trial().await;
+                self.leave_for_cpu(outgrown);
+            }
             Some(outgrown) if is_starting && outgrown.is_restored => {
-                let why = self.leave_for_cpu(outgrown).await;
+                self.abandon_trial().await;
+                let why = self.leave_for_cpu(outgrown);
+                self.recovering = None;
+                self.recovering_since(&reason(&self.backends[from].name));
                 let Verdict::Move(cpu) = self.breakers.fail_over(self.now(), Remedy::GiveUp, &why, 0.0) else {
                     unreachable!("the CPU is due")
                 };
@@ -40,9 +51,16 @@ impl Supervision {
         false
     }
 
-    /// Returns the reason, as the status shows it.
-    async fn leave_for_cpu(&mut self, Outgrown { actor, limit, limit_bytes, .. }: Outgrown) -> String {
-        self.abandon_trial().await;
+    /// Makes the CPU the next backend of a host that has failed while it was outgrown, as it does when it runs out of entries.
+    pub(super) fn leave_if_outgrown(&mut self) {
+        let outgrown = self.device.dispatcher.lock().link().outgrown();
+        if let Some(outgrown) = outgrown.filter(|_| self.trial.is_none() && !self.is_handing_over) {
+            self.leave_for_cpu(outgrown);
+        }
+    }
+
+    /// No trial may be in progress. Returns the reason, as the backend's status shows it.
+    fn leave_for_cpu(&mut self, Outgrown { actor, limit, limit_bytes, .. }: Outgrown) -> String {
         let (device, from) = (&self.device.name, &self.backends[self.breakers.current()].name);
         let why = format!("`{}` exceeds its limit of {limit_bytes} bytes for {limit}", self.device.name_of(&actor));
         tracing::warn!(

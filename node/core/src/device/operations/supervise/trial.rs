@@ -8,7 +8,7 @@ use ringhold_kernels::link::Link;
 use ringhold_wire::wire::DeviceState;
 use tokio::task::JoinHandle;
 
-use super::{Recovering, Supervision, end, restore};
+use super::{Recovering, Supervision, end, outgrown, restore};
 use crate::config::DeviceKind;
 use crate::device::dispatcher::Outcome;
 use crate::device::hosts::breaker::Verdict;
@@ -230,7 +230,7 @@ impl Supervision {
             why: match backend < from {
                 true if compiled.is_some() => format!("the ring kernel for {to} is compiled"),
                 true => format!("{to} is available again"),
-                false if was_outgrown => format!("a value has outgrown {from_name}"),
+                false if was_outgrown => outgrown::reason(from_name),
                 false => format!("asked to leave {from_name}"),
             },
             moved: true,
