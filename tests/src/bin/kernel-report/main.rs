@@ -1,5 +1,5 @@
-//! Reports the ring kernel's use of registers, stack and shared memory, by GPU architecture. It does so once with every shipped
-//! actor, and once with an additional actor of 1024 threads, which leaves each thread 64 registers.
+//! Reports the ring kernel's use of registers, stack and shared memory, by GPU architecture. It does so with every shipped actor,
+//! with a cart that grows, and with an additional actor of 1024 threads, which leaves each thread 64 registers.
 //!
 //! `cargo run -p ringhold-tests --bin kernel-report -- [--source] [ARCHITECTURE]...`, as in `70 90`. The default is all.
 //!
@@ -88,6 +88,30 @@ fn register_narrow(registry: &mut Registry) -> Result<(), ringhold_actor::regist
     Ok(())
 }
 
+/// Returns a cart whose values grow, and the actors whose sends are measured.
+fn growing() -> Registry {
+    const CART: &str = "#[ringhold::actor(key = Text<32>)] pub mod cart {
+        pub struct State { pub lines: Dict<String, u64>, pub notes: List<String> }
+        pub enum Message { Add { sku: String, count: u64 }, Remove { sku: String } }
+        pub enum Reply { Lines { lines: Dict<String, u64> } }
+        pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
+            match message {
+                Message::Add { sku, count } => state.lines.insert(sku, count),
+                Message::Remove { sku } => if state.lines.remove(&sku).is_some() { state.notes.push(sku); },
+            }
+            ctx.reply(Reply::Lines { lines: state.lines });
+        }
+    }";
+    let (_, program) = ringhold_source::compile(CART).expect("the cart is valid");
+    let mut registry = Registry::new();
+    // SAFETY: this process has compiled it.
+    unsafe { program.register(&mut registry) }.expect("the registry is empty");
+    let sends =
+        registry.register::<sends::sends_once::Actor>().and_then(Registry::register::<sends::sends_thrice::Actor>);
+    sends.expect("they have names of their own");
+    registry
+}
+
 /// Which actors a kernel has, whether it may spill, its threads per block, and its source.
 type Kernel = (&'static str, bool, (u32, String));
 
@@ -98,6 +122,7 @@ fn kernel(registry: &Registry, returns: bool) -> (u32, String) {
         ring_pairs: 4,
         framing: Framing::Flits as u32,
         types: registry.types().len() as u32,
+        slot_bytes: if registry.grows() { 4_096 } else { 128 },
         ..Shape::default()
     };
     let threads = ring_kernel::threads(registry, THREADS_MIN);
@@ -130,9 +155,10 @@ fn main() -> ExitCode {
     // Code that calls through a pointer, as wide actors do, keeps its values in memory during the call.
     let mut narrow = Registry::new();
     register_narrow(&mut narrow).expect("they have names of their own");
-    let kernels: [Kernel; 4] = [
+    let kernels: [Kernel; 5] = [
         ("narrow", false, kernel(&narrow, false)),
         ("returning", false, kernel(&narrow, true)),
+        ("growing", false, kernel(&growing(), false)),
         ("shipped", true, shipped),
         ("and widest", true, kernel(&registry, false)),
     ];
@@ -155,7 +181,7 @@ fn main() -> ExitCode {
             fit
         })
     });
-    if all_fit == [true; 4] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if all_fit == [true; 5] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Returns a row for each architecture with one kernel's resource use, and whether all are within the limits.
