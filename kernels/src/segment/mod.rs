@@ -596,6 +596,17 @@ impl Segment {
         self.tenants().any.0.fetch_max(number.into(), Ordering::Relaxed);
     }
 
+    /// Copies the limits of the segment that this one replaces. The node renews them only periodically, and a backlog runs at once.
+    pub fn inherit_limits(&self, from: &Segment) {
+        let highest = from.tenants().any.0.load(Ordering::Relaxed) as u8;
+        for number in 1..=highest {
+            let [actors_max, bytes_max] = from.tenants().of[usize::from(number)].may_have();
+            self.limit_tenant(Tenant(number), actors_max, bytes_max);
+        }
+        self.node().spare_bytes.store(from.node().spare_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.node().pause.store(from.node().pause.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
     /// Returns the types whose actors all tenants share.
     pub fn shared_types(&self) -> Vec<TypeId> {
         let types = self.tenants().shared_types.iter().map(|of| TypeId(of.load(Ordering::Relaxed)));

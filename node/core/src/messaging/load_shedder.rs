@@ -175,9 +175,12 @@ fn update(router: &Router, memory_max: Option<Limit>, policy: &mut ShedPolicy, n
 /// Tells each device how much more memory its actors may take by growing.
 fn share_spare_memory(router: &Router, bytes: u64) {
     let segments = router.routes.present().map(|device| device.dispatcher.lock().link().segment().clone());
-    let segments: Vec<_> = segments.filter(|segment| !segment.shape().is_ring_kernel()).collect();
+    let segments: Vec<_> = segments.collect();
+    let cpus = segments.iter().filter(|segment| !segment.shape().is_ring_kernel()).count() as u64;
     for segment in &segments {
-        segment.node().spare_bytes.store(bytes / segments.len() as u64, Relaxed);
+        // A ring kernel ignores its share, which its CPU fallback inherits.
+        let shares = cpus + u64::from(segment.shape().is_ring_kernel());
+        segment.node().spare_bytes.store(bytes / shares, Relaxed);
     }
 }
 

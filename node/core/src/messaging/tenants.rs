@@ -101,7 +101,8 @@ impl Tenants {
         let is_part = |all: Option<u64>, here| if all == Some(here) { "" } else { " on this node" };
         // Report the quota that is closer to exhaustion. It may not be fully used, because a large actor may not fit in
         // the remainder.
-        match u128::from(actors) * u128::from(bytes_max) >= u128::from(bytes) * u128::from(actors_max) {
+        let is_closer = u128::from(actors) * u128::from(bytes_max) >= u128::from(bytes) * u128::from(actors_max);
+        match of.quota.actors.is_some() && is_closer {
             true => format!(
                 "tenant `{}` has {actors} of {actors_max} actors{}",
                 of.name,

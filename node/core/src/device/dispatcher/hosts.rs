@@ -128,6 +128,8 @@ impl Dispatcher {
         if link.term() < self.link.term() {
             link.set_term(self.link.term());
         }
+        link.segment().inherit_limits(self.link.segment());
+        link.segment().hold_timers(&self.holds.timers);
         std::mem::replace(&mut self.link, link)
     }
 

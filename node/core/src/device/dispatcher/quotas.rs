@@ -27,7 +27,7 @@ pub(crate) struct Holds {
     /// Each quota with the types that send to its types, directly or through others.
     causes: Vec<(FullQuota, BTreeSet<TypeId>)>,
     /// The types whose due timers wait, by tenant and index in the registry.
-    timers: Vec<(Tenant, usize)>,
+    pub(super) timers: Vec<(Tenant, usize)>,
 }
 
 impl Holds {

@@ -89,6 +89,20 @@ fn an_ask_lost_with_a_host_is_answered_though_tells_of_its_client_wait() {
 }
 
 #[test]
+fn limits_apply_in_another_segment_from_the_start() {
+    let (old, mut dispatcher) = dispatcher(Overflow::Block);
+    old.limit_tenant(Tenant(2), 5, 1_000);
+    old.node().spare_bytes.store(77, Relaxed);
+    old.node().pause.store(1, Relaxed);
+    dispatcher.lose(&mut Outcome::default());
+    let new = Segment::create(*old.shape(), 0, &Owners::all_here(1)).unwrap();
+    let bell: Arc<dyn Bell> = Arc::new(NotifyBell::default());
+    dispatcher.switch_segment(Link::new(new.clone(), Arc::new(vec![bell])));
+    assert_eq!((new.tenants().any.0.load(Relaxed), new.tenants().of[2].may_have()), (2, [5, 1_000]));
+    assert_eq!((new.node().spare_bytes.load(Relaxed), new.node().pause.load(Relaxed)), (77, 1));
+}
+
+#[test]
 fn a_message_that_was_running_is_lost_though_its_sender_had_not_counted_it_yet() {
     let (segment, mut dispatcher) = dispatcher(Overflow::Block);
     dispatcher.link().begin_term();
