@@ -254,7 +254,8 @@ RH_FN void settle_askers(const T& had, const typename A::State& state, RunContex
             if (!context.stopped) each_asker(state, [&](const ActorId& kept) { is_served = is_served || is_same(kept, asker); });
         }
         if (!is_served) {
-            context.serve(asker);
+            // A count beyond `served_max` would spare the remaining askers.
+            if (context.served_count < served_max) context.serve(asker);
             context.worker.answer_asker(asker, context.self(), error, no_reply, 0);
         }
     });

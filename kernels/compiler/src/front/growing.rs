@@ -39,7 +39,11 @@ pub fn finish(module: &mut Module, errors: &Errors) {
                 return errors.at(&at, "a `List` cannot hold references: copy the values, or keep their positions");
             }
             Ty::Array(item, _) if is_empty(module, item) => {
-                return errors.at(&at, "the items of a collection that grows need a field: keep a count instead");
+                let declared = match **item {
+                    Ty::Struct(id) if module.structs[id].made.is_none() => At::from(module.structs[id].ident.span()),
+                    _ => at,
+                };
+                return errors.at(&declared, "the items of a collection that grows need a field: keep a count instead");
             }
             _ => {}
         }

@@ -374,6 +374,10 @@ impl Outlet for Router {
         self.ledger.cover_sessions();
     }
 
+    fn tenant_of(&self, type_id: TypeId) -> Option<String> {
+        self.catalog.tenant_of(type_id)
+    }
+
     fn room(&self) {
         self.room.notify_waiters();
         // Leave a permit for a session that was refused room and is about to wait.

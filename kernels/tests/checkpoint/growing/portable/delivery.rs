@@ -95,15 +95,15 @@ pub fn askers_wait_in_a_list(engine: Engine) {
     shop.address("relay");
     let answers = |shop: &mut Shop, last: Value| {
         shop.output.clear();
-        (0..3).for_each(|_| shop.send_json(Kind::Ask, 1, &json!("Wait")));
+        (0..7).for_each(|_| shop.send_json(Kind::Ask, 1, &json!("Wait")));
         shop.send_json(Kind::Tell, 1, &last);
         shop.settle();
         let later = shop.output.iter().filter(is_deferred_answer);
         // An answer ends with its kind, its reason and two more bytes.
         later.map(|(_, payload)| Reason::from_u8(payload[payload.len() - 3])).collect::<Vec<_>>()
     };
-    assert_eq!(answers(&mut shop, json!({"Wake": {"word": "up"}})), [None; 3]);
-    assert_eq!(answers(&mut shop, json!("Stop")), [Some(Reason::NoReply); 3]);
+    assert_eq!(answers(&mut shop, json!({"Wake": {"word": "up"}})), [None; 7]);
+    assert_eq!(answers(&mut shop, json!("Stop")), [Some(Reason::NoReply); 7]);
 }
 
 pub fn a_message_with_a_key_twice_is_malformed(engine: Engine) {

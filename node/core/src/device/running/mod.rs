@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringhold_actor::hlc::Hlc;
-use ringhold_actor::id::ActorId;
+use ringhold_actor::id::{ActorId, TypeId};
 use ringhold_actor::json::TypeNames;
 use ringhold_actor::log_line::LogLine;
 use ringhold_actor::outbox::Owners;
@@ -128,6 +128,9 @@ pub trait Outlet: Send + Sync {
 
     /// Called when a checkpoint of the device is durable.
     fn committed(&self, device: &Device);
+
+    /// Returns the name of the tenant whose actors have this type id.
+    fn tenant_of(&self, type_id: TypeId) -> Option<String>;
 }
 
 /// The reasons for starting a new host. The first four are planned.

@@ -46,6 +46,10 @@ impl Outlet for NoOutlet {
     fn room(&self) {}
 
     fn committed(&self, _: &Device) {}
+
+    fn tenant_of(&self, _: ringhold_actor::id::TypeId) -> Option<String> {
+        None
+    }
 }
 
 const START_TIMEOUT: Duration = Duration::from_secs(5);

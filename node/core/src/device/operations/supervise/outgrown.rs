@@ -4,6 +4,7 @@
 //! state has run nothing, and is replaced at once.
 
 use ringhold_kernels::segment::Outgrown;
+use ringhold_wire::tls::DEFAULT_TENANT;
 
 use super::{Supervision, end};
 use crate::device::hosts::breaker::Verdict;
@@ -62,7 +63,10 @@ impl Supervision {
     /// No trial may be in progress. Returns the reason, as the backend's status shows it.
     fn leave_for_cpu(&mut self, Outgrown { actor, limit, limit_bytes, .. }: Outgrown) -> String {
         let (device, from) = (&self.device.name, &self.backends[self.breakers.current()].name);
-        let why = format!("`{}` exceeds its limit of {limit_bytes} bytes for {limit}", self.device.name_of(&actor));
+        let tenant = self.outlet.tenant_of(actor.type_id).filter(|name| name != DEFAULT_TENANT);
+        let (name, tenant) = (self.device.name_of(&actor), tenant.map(|name| format!(" of tenant `{name}`")));
+        let why =
+            format!("`{name}`{} exceeds its limit of {limit_bytes} bytes for {limit}", tenant.unwrap_or_default());
         tracing::warn!(
             device,
             "device `{device}` moves from {from} to the CPU, because {why}. To move it back, run `ringhold devices retry {device}`"
