@@ -133,7 +133,7 @@ struct Batch {
     payloads: Vec<u8>,
     offsets: Vec<usize>,
     reply: Type,
-    /// The size of the replies so far. That of replies that grow is not known beforehand.
+    /// The size of the replies so far. The size of a reply that grows is not known beforehand.
     reply_bytes: AtomicUsize,
     is_array: bool,
 }

@@ -25,7 +25,7 @@ fn is_cpu(engine: Engine) -> bool {
     engine == CPU
 }
 
-/// Runs all scenarios. Those with random messages take this many steps.
+/// Runs all scenarios. The scenarios with random messages take `steps` steps.
 pub fn run_all(engine: Engine, seed: u64, steps: u32) {
     expressions::each_block_has_its_result(engine);
     delivery::messages_timers_events_and_broadcasts_carry_values_that_grow(engine);
