@@ -27,7 +27,7 @@ RH_FN void zero_words(void* to, u64 bytes) {
 }
 
 RH_FN void copy_bytes(u8* __restrict__ to, const u8* __restrict__ from, u32 count) {
-#pragma unroll 8
+    RH_UNROLL(8)
     for (u32 i = 0; i < count; i++) to[i] = from[i];
 }
 

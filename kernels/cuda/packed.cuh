@@ -22,7 +22,7 @@ struct Packer {
     template <class T>
     RH_MEMBER void scalar(const T& value) {
         if (at + sizeof(T) <= room) {
-#pragma unroll
+            RH_UNROLL()
             for (u32 i = 0; i < sizeof(T); i++) to[at + i] = (u8)((u64)value >> 8 * i);
         }
         at += sizeof(T);
@@ -88,7 +88,7 @@ struct Unpacker {
         if (left < bytes) return fail();
         const u8* const at = take(bytes);
         u64 word = 0;
-#pragma unroll
+        RH_UNROLL()
         for (u32 i = 0; i < bytes; i++) word |= (u64)at[i] << 8 * i;
         return word;
     }
@@ -104,7 +104,7 @@ struct Unpacker {
     RH_MEMBER void scalar(double& value) { value = from_bits(word<8>()); }
     RH_MEMBER u32 count(u32 end) {
         u64 count = 0;
-#pragma unroll 1
+        RH_UNROLL(1)
         for (u32 shift = 0; shift < 35; shift += 7) {
             const u64 byte = word<1>();
             count |= (byte & 0x7f) << shift;

@@ -11,6 +11,8 @@
 #define RH_MEMBER __device__ __forceinline__
 #define RH_OUTLINE static __device__ __noinline__
 #define RH_OUTLINE_MEMBER static __device__ __noinline__
+#define RH_PRAGMA(TEXT) _Pragma(#TEXT)
+#define RH_UNROLL(TIMES) RH_PRAGMA(unroll TIMES)
 #else
 #define RH_FN static inline
 #define RH_LOOKED_UP static
@@ -18,6 +20,7 @@
 #define RH_MEMBER inline
 #define RH_OUTLINE static __attribute__((noinline))
 #define RH_OUTLINE_MEMBER static __attribute__((noinline))
+#define RH_UNROLL(TIMES)
 #endif
 
 // Marks a condition that is rarely true, so that the usual path takes no branch.

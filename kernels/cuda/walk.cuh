@@ -40,7 +40,7 @@ RH_FN void walk(W& walker, Buffer<contents, K, V>& buffer) {
 // Visits `len` items from the slot `head` on, and continues at the array's start.
 template <class W, class T, u32 N>
 RH_FN void walk_items(W& walker, Array<T, N>& items, u32 head, u32 len) {
-#pragma unroll 1
+    RH_UNROLL(1)
     for (u32 i = 0; i < len; i++) walk(walker, items.v[(head + i) % N]);
 }
 template <class W, class T, u32 N>
@@ -65,12 +65,12 @@ template <class W, Contents contents, class K, class V>
 RH_FN void walk_columns(W& walker, const Buffer<contents, K, V>& buffer) {
     const u32 used = buffer.m_len == 0 ? 0 : buffer.used();
     const bool has_holes = used != buffer.m_len;
-#pragma unroll 1
+    RH_UNROLL(1)
     for (u32 slot = 0; slot < used; slot++) {
         if (!has_holes || !buffer.is_hole(slot)) walk(walker, buffer.keys()[slot]);
     }
     if constexpr (Buffer<contents, K, V>::has_values) {
-#pragma unroll 1
+        RH_UNROLL(1)
         for (u32 slot = 0; slot < used; slot++) {
             if (!has_holes || !buffer.is_hole(slot)) walk(walker, buffer.values()[slot]);
         }

@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(place("int second = 2"), bank(Some(14)));
         assert_eq!(place("int other()"), bank(None), "what is before the first marked line has none");
         assert_eq!(place("int third = 3"), bank(None));
-        assert_eq!(place("return 1"), Some(Place { actor: "shop".into(), line: None }));
+        assert_eq!(place("return 1;"), Some(Place { actor: "shop".into(), line: None }));
         assert_eq!(program.place(1), None, "the prelude is nobody's");
         assert_eq!(program.place(0), None);
         assert_eq!(program.place(usize::MAX), None);
