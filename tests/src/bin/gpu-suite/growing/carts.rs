@@ -16,17 +16,17 @@ use serde_json::json;
 
 use crate::Suite;
 
-/// Each cart's name, and the types of its text and its lines.
-const CARTS: [(&str, &str, &str); 2] =
-    [("growing", "String", "Dict<String, Line>"), ("declared", "Text<32>", "Map<Text<32>, Line, 64>")];
+/// A cart's name, the types of its text and its lines, and the size of the slots that a node chooses for it.
+type Cart = (&'static str, &'static str, &'static str, u32);
+const CARTS: [Cart; 2] =
+    [("growing", "String", "Dict<String, Line>", 4_096), ("declared", "Text<32>", "Map<Text<32>, Line, 64>", 256)];
 const SKUS: [&str; 3] = ["tea-green-250", "mug-blue", "spoon-steel-small"];
 const ROUNDS: u64 = 9;
 const ASKS: u64 = 2_000;
 
-fn registry() -> Result<Registry, Failed> {
-    let module = |(name, text, lines)| {
-        format!(
-            "#[ringhold::actor] pub mod {name} {{
+fn registry((name, text, lines, _): Cart) -> Result<Registry, Failed> {
+    let module = format!(
+        "#[ringhold::actor] pub mod {name} {{
                 pub struct Line {{ pub count: u64, pub cents: u64 }}
                 pub struct State {{ pub lines: {lines} }}
                 pub enum Message {{ Add {{ sku: {text}, cents: u64 }} }}
@@ -38,9 +38,8 @@ fn registry() -> Result<Registry, Failed> {
                     if cents == 0 {{ ctx.reply(Reply::Count {{ count }}); }}
                 }}
             }}"
-        )
-    };
-    let (_, program) = ringhold_source::compile(&CARTS.map(module).concat()).map_err(|why| format!("{why:?}"))?;
+    );
+    let (_, program) = ringhold_source::compile(&module).map_err(|why| format!("{why:?}"))?;
     let mut registry = Registry::new();
     // SAFETY: this process has compiled it.
     unsafe { program.register(&mut registry) }.map_err(failed)?;
@@ -48,10 +47,16 @@ fn registry() -> Result<Registry, Failed> {
 }
 
 pub fn measure(suite: &Suite) -> Measured {
-    let sizes = Sizes { threads: suite.size(32, THREADS_MIN), ..suite.usual() };
-    let (kernel, types) = (suite.machine.compile(registry()?, sizes, &suite.folder)?, registry()?);
-    let figures = types.types().iter().map(|of| measure_type(&kernel, of, suite.many_actors()));
-    Ok(figures.collect::<Result<Vec<_>, _>>()?.concat())
+    let mut figures = Vec::new();
+    for cart @ (.., slot_bytes) in CARTS {
+        let usual = suite.usual();
+        // The rings take the same memory with either size of slot.
+        let slots = usual.slots / (slot_bytes / usual.slot_bytes);
+        let sizes = Sizes { threads: suite.size(32, THREADS_MIN), slots, slot_bytes, ..usual };
+        let kernel = suite.machine.compile(registry(cart)?, sizes, &suite.folder)?;
+        figures.extend(measure_type(&kernel, &registry(cart)?.types()[0], suite.many_actors())?);
+    }
+    Ok(figures)
 }
 
 fn measure_type(kernel: &Kernel, of: &ActorType, carts: u64) -> Measured {
