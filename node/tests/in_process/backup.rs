@@ -22,8 +22,9 @@ use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Files, Identity, Role};
 use serde_json::Value;
 
+use crate::disks::Disk;
 use crate::scrub::{lose_chunks, until_repaired};
-use crate::setup::{self, Disk, Setup, authority, types};
+use crate::setup::{self, Setup, authority, types};
 use crate::testkit::{self, PATIENCE};
 
 /// Holds money and transfers it to other purses.

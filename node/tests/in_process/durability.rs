@@ -11,8 +11,9 @@ use ringhold_actor::outbox::SHARDS;
 use ringhold_storage::dead_letters::InMemory;
 use ringhold_wire::tls::{Authority, Role};
 
+use crate::disks::Disk;
 use crate::outcomes::till::{self, Message, Reply};
-use crate::setup::{self, Disk, Setup, types};
+use crate::setup::{self, Setup, types};
 use crate::testkit::{self, PATIENCE, eventually};
 
 const DEPOSIT: Message = Message::Deposit { cents: 1 };

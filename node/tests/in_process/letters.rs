@@ -15,9 +15,10 @@ use ringhold_wire::network::RealNetwork;
 use ringhold_wire::tls::{Authority, Role};
 
 use crate::backup::{config, start_on};
+use crate::disks::Disk;
 use crate::outcomes::till::{self, Message, Reply};
 use crate::ring::RingDevices;
-use crate::setup::{self, Disk, Setup, types};
+use crate::setup::{self, Setup, types};
 use crate::testkit::{PATIENCE, eventually};
 
 const TILLS: Range<u64> = 0..16;

@@ -4,6 +4,7 @@ mod backup;
 mod busy;
 mod consumers;
 mod delivery;
+mod disks;
 mod durability;
 mod edits;
 mod embedded;

@@ -177,7 +177,8 @@ impl Cluster {
     async fn start(&mut self, node: usize) {
         let began = Instant::now();
         loop {
-            match self.setups[node].try_start().await {
+            let started = tokio::time::timeout(PATIENCE, self.setups[node].try_start()).await;
+            match started.expect("the node starts") {
                 Ok(started) => {
                     self.nodes[node] = Some(started);
                     return;

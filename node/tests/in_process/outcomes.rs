@@ -11,8 +11,9 @@ use ringhold_cluster::state::{Command, Quota};
 use ringhold_wire::tls::{Authority, Permission, Role};
 use till::{Message, Reply};
 
+use crate::disks::Disk;
 use crate::ring::RingDevices;
-use crate::setup::{self, Disk, Setup, types};
+use crate::setup::{self, Setup, types};
 use crate::testkit::{PATIENCE, eventually};
 
 #[ringhold::shared]

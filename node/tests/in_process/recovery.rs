@@ -22,7 +22,8 @@ use ringhold_wire::network::BoxFuture;
 use ringhold_wire::tls::{Authority, Role};
 use ringhold_wire::wire::{Busy, CheckpointStatus, Request, Response};
 
-use crate::setup::{Disk, Setup, authority, in_process, options, types};
+use crate::disks::Disk;
+use crate::setup::{Setup, authority, in_process, options, types};
 use crate::testkit::{PATIENCE, device, eventually};
 
 /// Sends itself messages until told to halt. With every 64th message, it sends a number to another actor.

@@ -3,7 +3,6 @@
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use ringhold::Registry;
@@ -13,7 +12,7 @@ use ringhold::node::{Environment, Error, Node, Storage};
 use ringhold_cluster::jobs::{Blocking, Jobs};
 use ringhold_cluster::state::Command;
 use ringhold_node::device::host::{Devices, RealDevices};
-use ringhold_storage::blocks::{self, Blocks, InMemory};
+use ringhold_storage::blocks::{Blocks, InMemory};
 use ringhold_storage::checkpoints::{self, Checkpoints};
 use ringhold_storage::dead_letters::{self, DeadLetters};
 use ringhold_storage::folder::DataFolder;
@@ -21,6 +20,7 @@ use ringhold_storage::raft_log::RaftLog;
 use ringhold_wire::network::{Network, RealNetwork};
 use ringhold_wire::tls::{Authority, Grant, Identity, Issued, Permission, Role, SigningRequest, identity_under};
 
+use crate::disks::Mounts;
 use crate::testkit::PATIENCE;
 
 /// A function that returns a registry of these actor types.
@@ -51,6 +51,7 @@ pub struct Setup {
     id: u8,
     identity: Identity,
     log: Arc<InMemory>,
+    mounts: Mounts,
 }
 
 impl Setup {
@@ -70,18 +71,20 @@ impl Setup {
             id,
             identity: authority.identity(Role::Node, &RealNetwork).unwrap(),
             log: Arc::default(),
+            mounts: Mounts::default(),
         }
     }
 
     pub async fn try_start(&self) -> Result<Node, Error> {
-        let open = |blocks| Checkpoints::open(blocks, checkpoints::Options::default()).unwrap();
+        let mount = self.mounts.next();
+        let open = |blocks| Checkpoints::open(mount(blocks), checkpoints::Options::default()).unwrap();
         let storage = Storage {
             node_id: uuid::Uuid::from_bytes([self.id; 16]).to_string(),
             identity: self.identity.clone(),
             dead_letters: self.letters.clone(),
             checkpoints: self.checkpoints.clone().map(open),
             jobs: self.jobs.clone(),
-            control: Arc::new(RaftLog::open(self.log.clone(), Path::new("in memory")).unwrap()),
+            control: Arc::new(RaftLog::open(mount(self.log.clone()), Path::new("in memory")).unwrap()),
             folder: self.folder.as_ref().map(|path| DataFolder::open(path, || [self.id; 16]).unwrap()),
         };
         let environment = Environment { network: self.network.clone(), devices: self.devices.clone(), storage };
@@ -158,62 +161,4 @@ pub async fn metrics(node: &Node) -> String {
         std::io::read_to_string(stream).unwrap()
     });
     text.await.unwrap()
-}
-
-/// An in-memory store that the test can make full.
-pub struct Disk {
-    blocks: InMemory,
-    /// The number of puts left until the store is full.
-    room: AtomicU64,
-    refused: AtomicU64,
-}
-
-impl Disk {
-    pub fn new() -> Arc<Disk> {
-        Arc::new(Disk { blocks: InMemory::default(), room: AtomicU64::new(u64::MAX), refused: AtomicU64::new(0) })
-    }
-
-    pub fn fill_after(&self, puts: u64) {
-        self.room.store(puts, SeqCst);
-    }
-
-    pub fn make_room(&self) {
-        self.fill_after(u64::MAX);
-    }
-
-    /// Returns the number of puts that failed because the store was full.
-    pub fn refused(&self) -> u64 {
-        self.refused.load(SeqCst)
-    }
-}
-
-impl Blocks for Disk {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
-        self.blocks.get(key)
-    }
-
-    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), blocks::Error> {
-        let room = self.room.try_update(SeqCst, SeqCst, |room| room.checked_sub(1));
-        if room.is_err() {
-            self.refused.fetch_add(1, SeqCst);
-            return Err(blocks::Error::DiskFull("the test's".into()));
-        }
-        self.blocks.put(key, value)
-    }
-
-    fn remove(&self, key: &[u8]) -> Result<(), blocks::Error> {
-        self.blocks.remove(key)
-    }
-
-    fn first_from(&self, key: &[u8]) -> Result<Option<Vec<u8>>, blocks::Error> {
-        self.blocks.first_from(key)
-    }
-
-    fn sync(&self) -> Result<(), blocks::Error> {
-        self.blocks.sync()
-    }
-
-    fn bytes_on_disk(&self) -> u64 {
-        self.blocks.bytes_on_disk()
-    }
 }

@@ -13,7 +13,8 @@ use ringhold_actor::message::Reason;
 use ringhold_wire::tls::{Authority, Role};
 use ringhold_wire::wire::{Refused, Request, Response, ShedLevel, Status};
 
-use crate::setup::{Disk, Setup, authority, options, types};
+use crate::disks::Disk;
+use crate::setup::{Setup, authority, options, types};
 use crate::testkit::{PATIENCE, eventually};
 
 /// Counts the messages that other actors send to it.

@@ -12,8 +12,9 @@ use ringhold_wire::tls::Role;
 use ringhold_wire::wire::NamedActor;
 use tokio::task::JoinSet;
 
+use crate::disks::Disk;
 use crate::ring::RingDevices;
-use crate::setup::{self, Disk, Setup, types};
+use crate::setup::{self, Setup, types};
 use crate::testkit::{self, PATIENCE, eventually};
 
 /// Its first and last word are always equal.

@@ -22,8 +22,9 @@ use ringhold_wire::wire::{Request, Response};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::disks::Disk;
 use crate::ring::RingDevices;
-use crate::setup::{Disk, Setup, authority, in_process, options, types};
+use crate::setup::{Setup, authority, in_process, options, types};
 use crate::testkit::{PATIENCE, devices, eventually};
 use actors::{counter, purse, sheet};
 
