@@ -22,7 +22,7 @@ use ringhold_kernels::bell::{Bell, EventBell};
 use ringhold_kernels::cpu;
 use ringhold_kernels::emulated::{Failure, Program};
 use ringhold_kernels::ring_kernel::{self, Plan};
-use ringhold_kernels::segment::{Segment, Shape};
+use ringhold_kernels::segment::{STOP_AT_ONCE, Segment, Shape};
 use ringhold_wire::network::BoxFuture;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Signal;
@@ -553,6 +553,8 @@ struct ThreadHost {
     own: Vec<Arc<EventBell>>,
     node: Arc<NotifyBell>,
     host: Option<cpu::Host>,
+    /// The segment of the workers that have not been seen to end.
+    segment: Option<Arc<Segment>>,
     /// Waits for the host's last threads.
     ending: Option<JoinHandle<Result<(), String>>>,
 }
@@ -560,7 +562,17 @@ struct ThreadHost {
 impl ThreadHost {
     fn new(workers: usize, cores: Option<CpuSet>, registry: Arc<Registry>) -> io::Result<ThreadHost> {
         let own = (0..workers).map(|_| EventBell::new().map(Arc::new)).collect::<io::Result<_>>()?;
-        Ok(ThreadHost { registry, cores, own, node: Arc::default(), host: None, ending: None })
+        Ok(ThreadHost { registry, cores, own, node: Arc::default(), host: None, segment: None, ending: None })
+    }
+}
+
+impl Drop for ThreadHost {
+    /// Ends the workers of a node that was dropped without a drain. They would keep their actors in memory for ever.
+    fn drop(&mut self) {
+        if let Some(segment) = &self.segment {
+            segment.node().stop.store(STOP_AT_ONCE, Release);
+            self.own.iter().for_each(|bell| bell.ring());
+        }
     }
 }
 
@@ -584,6 +596,7 @@ impl DeviceHost for ThreadHost {
         // Start the workers from a temporary thread, because new threads inherit their parent's CPU affinity.
         let started = std::thread::scope(|scope| scope.spawn(start).join());
         self.host = Some(started.expect("starting threads does not panic")?);
+        self.segment = Some(segment.clone());
         Ok(None)
     }
 
@@ -598,7 +611,7 @@ impl DeviceHost for ThreadHost {
                 }
             }
             let ended = self.ending.as_mut().expect("it was just made").await;
-            self.ending = None;
+            (self.ending, self.segment) = (None, None);
             match ended {
                 Ok(Ok(())) => "ended in order".into(),
                 Ok(Err(e)) => e.into(),
@@ -640,6 +653,19 @@ mod tests {
         segment.node().stop.store(1, Release);
         host.own[0].ring();
         host.host.take().unwrap().join().unwrap();
+    }
+
+    #[test]
+    fn the_workers_of_a_dropped_host_end() {
+        let segment = Segment::create(Shape { types: 0, ..Shape::default() }, 0, &Owners::all_here(1)).unwrap();
+        let mut host = ThreadHost::new(1, None, Arc::new(Registry::new())).unwrap();
+        host.start(&segment).unwrap();
+        drop(host);
+        let began = std::time::Instant::now();
+        while Arc::strong_count(&segment) > 1 {
+            assert!(began.elapsed() < Duration::from_secs(60), "a worker still has the segment");
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     #[tokio::test]
