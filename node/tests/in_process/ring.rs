@@ -106,3 +106,9 @@ impl DeviceHost for RingHost {
         false
     }
 }
+
+impl Drop for RingHost {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
