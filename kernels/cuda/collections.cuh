@@ -200,5 +200,18 @@ RH_FN u32 slot_at(const B& within, u32 position) {
     return slot;
 }
 
+// Returns the position of the entry in an occupied slot. `slot_at` then finds that position at once.
+template <class B>
+RH_FN u32 position_of(const B& within, u32 slot) {
+    if (within.used() == within.m_len) return slot;
+    Index& index = within.index();
+    u32 position = index.cursor_position;
+    for (u32 at = index.cursor_slot; at < slot; at++) position += !within.is_hole(at);
+    for (u32 at = index.cursor_slot; at > slot; at--) position -= !within.is_hole(at - 1);
+    index.cursor_slot = slot;
+    index.cursor_position = position;
+    return position;
+}
+
 }  // namespace rh
 #endif

@@ -133,6 +133,12 @@ RH_FN i32 compare_texts(Bytes a, Bytes b) {
     return a.len == b.len ? 0 : a.len < b.len ? -1 : 1;
 }
 
+RH_FN u32 characters_before(const String& text, u32 end) {
+    u32 count = 0;
+    for (u32 i = 0; i < end; i++) count += text.keys()[i] >> 6 != 2;
+    return count;
+}
+
 // Returns the position of a text in another. It compares rolling hashes, as in Karp and Rabin's algorithm.
 RH_FN u32 search_text(const Heap& heap, Bytes within, Bytes wanted) {
     if (wanted.len > within.len) return not_found;

@@ -742,12 +742,16 @@ pub enum HeapOp {
     Find,
     /// (dict or set, position) -> slot
     SlotAt,
+    /// (dict or set, occupied slot) -> position
+    PositionOf,
     /// (string, text)
     Append,
     /// (text, text) -> i32: -1, 0 or 1.
     Compare,
     /// (text, text) -> position
     Search,
+    /// (string, position) -> the number of characters that begin before the position
+    Characters,
 }
 
 impl HeapOp {

@@ -215,7 +215,8 @@ impl Typing<'_> {
         match (op, target(first)) {
             (HeapOp::Insert, Some((List, _)))
             | (HeapOp::Remove, Some((List | Dict | GrowingSet, _)))
-            | (HeapOp::SlotAt, Some((Dict | GrowingSet, _))) => second.ty == Ty::Int(Int::U32),
+            | (HeapOp::SlotAt | HeapOp::PositionOf, Some((Dict | GrowingSet, _)))
+            | (HeapOp::Characters, Some((String, _))) => second.ty == Ty::Int(Int::U32),
             (HeapOp::Add | HeapOp::Find, Some((Dict | GrowingSet, keys))) => {
                 matches!((&keys.ty, &second.ty), (Ty::Array(key, _), Ty::Ref(given, _)) if key == given)
             }

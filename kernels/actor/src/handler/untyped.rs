@@ -279,6 +279,8 @@ services! {
     Remove => heap::remove,
     Find => heap::find,
     SlotAt => heap::slot_at,
+    PositionOf => heap::position_of,
+    Characters => heap::characters,
     Append => heap::append,
     Compare => heap::compare,
     Search => heap::search,

@@ -150,6 +150,9 @@ impl Code {
         let pass_value = of_values(quote_spanned!(span=> __value));
         match name {
             "contains_key" | "contains" => quote_spanned!(span=> { #search __is_found }),
+            "position" => {
+                quote_spanned!(span=> { #search if __is_found { Some(__heap(PositionOf, __it, __at)) } else { None } })
+            }
             "get" | "get_mut" => {
                 quote_spanned!(span=> { #search if __is_found { Some(#sign __it.values[__at]) } else { None } })
             }
@@ -187,18 +190,18 @@ impl Checker<'_, '_> {
     /// Checks `__heap(Op, place, ..)`. A further argument is a `u32` if the operation takes a position or a slot, and otherwise a place.
     pub fn heap_operation(&mut self, op: &Expr, arguments: &[&Expr], at: At, span: Span) -> Node {
         use HeapOp::*;
-        let all = [Insert, Add, Remove, Find, SlotAt, Append, Compare, Search];
+        let all = [Insert, Add, Remove, Find, SlotAt, PositionOf, Append, Compare, Search, Characters];
         let op = all.into_iter().find(|known| format!("{known:?}") == sketch(op)).expect("our code names an operation");
         let first = self.place_or_reference(arguments[0]);
         let first = self.reference(first, matches!(op, Insert | Add | Remove | Append));
-        let second = if matches!(op, Insert | Remove | SlotAt) {
+        let second = if matches!(op, Insert | Remove | SlotAt | PositionOf | Characters) {
             self.expect(arguments[1], &Type::Int(Int::U32))
         } else {
             let second = self.place_or_reference(arguments[1]);
             self.reference(second, false)
         };
         let ty = match op {
-            Find | SlotAt | Search => Type::Int(Int::U32),
+            Find | SlotAt | PositionOf | Search | Characters => Type::Int(Int::U32),
             Compare => Type::Int(Int::I32),
             _ => Type::Unit,
         };

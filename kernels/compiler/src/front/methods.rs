@@ -195,7 +195,8 @@ impl Checker<'_, '_> {
                 None => format!("{found} has no method `{name}`: the supported methods are {}", sequence.methods()),
             },
             Type::Builtin(BuiltinType::Text(_), _) => {
-                "a `Text` has `len()`, `is_empty()`, `push_str(text)`, `padded_bytes()` and `set_bytes(bytes)`, and is compared with `==`"
+                "a `Text` has `len()`, `is_empty()`, `push_str(text)`, `byte(i)`, `padded_bytes()` and `set_bytes(bytes)`, and is \
+                 compared with `==`"
                     .to_owned()
             }
             Type::Builtin(BuiltinType::String, _) if name != "clone" => strings::METHODS.to_owned(),

@@ -75,11 +75,12 @@ impl Sequence {
             }
             Sequence::Map(_) => {
                 "`insert(key, value)`, `get(&key)`, `get_mut(&key)`, `remove(&key)`, `contains_key(&key)`, `retain(..)`, \
-                 `key_at(i)`, `value_at(i)`, `len()`, `is_empty()`, `is_full()`, `clear()`, `iter()`, `keys()` and `values()`"
+                 `position(&key)`, `key_at(i)`, `value_at(i)`, `len()`, `is_empty()`, `is_full()`, `clear()`, `iter()`, `keys()` and \
+                 `values()`"
             }
             Sequence::Set(_) => {
-                "`insert(item)`, `contains(&item)`, `remove(&item)`, `retain(..)`, `get(i)`, `len()`, `is_empty()`, `is_full()`, \
-                 `clear()` and `iter()`"
+                "`insert(item)`, `contains(&item)`, `remove(&item)`, `retain(..)`, `position(&item)`, `get(i)`, `len()`, `is_empty()`, \
+                 `is_full()`, `clear()` and `iter()`"
             }
             Sequence::List => {
                 "`push(item)`, `pop()`, `pop_last()`, `insert(i, item)`, `remove(i)`, `first()`, `last()`, `get(i)`, `contains(&item)`, \
@@ -88,11 +89,11 @@ impl Sequence {
             }
             Sequence::Dict => {
                 "`insert(key, value)`, `get(&key)`, `get_mut(&key)`, `remove(&key)`, `contains_key(&key)`, `retain(..)`, \
-                 `key_at(i)`, `value_at(i)`, `len()`, `is_empty()`, `clear()`, `iter()`, `keys()` and `values()`"
+                 `position(&key)`, `key_at(i)`, `value_at(i)`, `len()`, `is_empty()`, `clear()`, `iter()`, `keys()` and `values()`"
             }
             Sequence::GrowingSet => {
-                "`insert(item)`, `contains(&item)`, `remove(&item)`, `retain(..)`, `get(i)`, `len()`, `is_empty()`, `clear()` and \
-                 `iter()`"
+                "`insert(item)`, `contains(&item)`, `remove(&item)`, `retain(..)`, `position(&item)`, `get(i)`, `len()`, `is_empty()`, \
+                 `clear()` and `iter()`"
             }
         }
     }
@@ -179,11 +180,11 @@ fn signature(sequence: Sequence, name: &str) -> Option<(&'static [ArgumentKind],
             (&[Position], "the index of an entry", name.ends_with("_mut"))
         }
         (Map(_), "insert") => (&[Value(0), Value(1)], "a key and a value", true),
-        (Map(_), "get" | "contains_key") => (&[Borrowed(0)], "a key", false),
+        (Map(_), "get" | "contains_key" | "position") => (&[Borrowed(0)], "a key", false),
         (Map(_), "get_mut" | "remove") => (&[Borrowed(0)], "a key", true),
         (Set(_), "get") => (&[Position], "the index of an item", false),
         (Set(_), "insert") => (&[Value(0)], "an item", true),
-        (Set(_), "contains" | "remove") => (&[Borrowed(0)], "an item", name == "remove"),
+        (Set(_), "contains" | "position" | "remove") => (&[Borrowed(0)], "an item", name == "remove"),
         _ => return None,
     })
 }
@@ -408,6 +409,7 @@ impl Code {
         let pass_value = of_values(quote_spanned!(span=> __value));
         match name {
             "contains_key" | "contains" => quote_spanned!(span=> { #search __at < __count }),
+            "position" => quote_spanned!(span=> { #search if __at < __count { Some(__at) } else { None } }),
             "get" | "get_mut" => {
                 quote_spanned!(span=> { #search if __at < __count { Some(#sign __it.values[__at]) } else { None } })
             }

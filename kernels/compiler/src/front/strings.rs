@@ -14,8 +14,8 @@ use super::texts::length_of;
 use super::tree::{Node, PlaceNode};
 use crate::ir::{BinOp, BuiltinType};
 
-pub const METHODS: &str = "a `String` has `len()`, `is_empty()`, `push_str(text)`, `clear()`, `starts_with(text)`, `ends_with(text)`, \
-     `contains(text)`, `find(text)`, `substring(from, to)` and `byte(i)`, and is compared with `==` and `<`";
+pub const METHODS: &str = "a `String` has `len()`, `char_count()`, `is_empty()`, `push_str(text)`, `clear()`, `starts_with(text)`, \
+     `ends_with(text)`, `contains(text)`, `find(text)`, `substring(from, to)` and `byte(i)`, and is compared with `==` and `<`";
 
 impl Checker<'_, '_> {
     pub fn is_string(&self, ty: &Type) -> bool {
@@ -108,7 +108,7 @@ impl Checker<'_, '_> {
     pub fn string_method(&mut self, place: PlaceNode, call: &ExprMethodCall, at: At) -> Option<Node> {
         let (span, name) = (call.method.span(), call.method.to_string());
         let (count, takes) = match name.as_str() {
-            "len" | "is_empty" | "clear" => (0, "nothing"),
+            "len" | "char_count" | "is_empty" | "clear" => (0, "nothing"),
             "push_str" | "starts_with" | "ends_with" | "contains" | "find" => (1, "a `String`, a `Text` or a literal"),
             "byte" => (1, "the position of a byte"),
             "substring" => (2, "the positions of its first byte, and of the byte after its last"),
@@ -153,6 +153,7 @@ fn method(name: &str, length: &TokenStream, span: Span) -> TokenStream {
     let (from_fits, to_fits) = (is_boundary(quote!(__first)), is_boundary(quote!(__second)));
     match name {
         "len" => quote_spanned!(span=> __it.len),
+        "char_count" => quote_spanned!(span=> { let __end = __it.len; __heap(Characters, __it, __end) }),
         "is_empty" => quote_spanned!(span=> __it.len == 0),
         "clear" => quote_spanned!(span=> { *__it = __zero(); }),
         "push_str" => quote_spanned!(span=> __heap(Append, __it, __first)),

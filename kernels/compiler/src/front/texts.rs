@@ -29,6 +29,7 @@ impl Checker<'_, '_> {
             "is_empty" if call.args.is_empty() => quote_spanned!(span=> __it.bytes[0] == 0),
             "len" if call.args.is_empty() => length_of(quote!(__it), capacity, span),
             "padded_bytes" if call.args.is_empty() => quote_spanned!(span=> __it.bytes),
+            "byte" => return Some(self.byte(place, capacity, call, at)),
             "push_str" => return Some(self.push_str(place, capacity, call, at)),
             "set_bytes" => return Some(self.set_bytes(place, capacity, call, at)),
             _ => return None,
@@ -45,6 +46,26 @@ impl Checker<'_, '_> {
             Type::Builtin(BuiltinType::Text(capacity), _) => Some(capacity),
             _ => None,
         }
+    }
+
+    fn byte(&mut self, place: PlaceNode, capacity: u32, call: &ExprMethodCall, at: At) -> Node {
+        if !self.takes(call, 1, "the position of a byte") {
+            return Node::error(at);
+        }
+        let mut expansion = Expansion::new(&call.method, at);
+        let place = self.pin(&mut expansion, place);
+        let (position, _) = self.count_argument(&call.args[0]);
+        if position.ty == Type::Error {
+            return position;
+        }
+        self.name(&mut expansion, "__at", position);
+        let it = self.reference(place, false);
+        self.name(&mut expansion, "__it", it);
+        let code = quote_spanned! {call.method.span()=> {
+            let __byte = if (__at as u64) < #capacity as u64 { __it.bytes[__at] } else { 0 };
+            if __byte != 0 { Some(__byte) } else { None }
+        }};
+        self.expand(expansion, code)
     }
 
     /// Replaces the text by an array's bytes up to its first zero, unless they are invalid UTF-8.

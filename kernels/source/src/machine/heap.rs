@@ -134,6 +134,8 @@ impl<'m> Builder<'_, 'm> {
             }
             HeapOp::Find => self.call_for(I64, Service::Find, &[layout, plan, first, second]),
             HeapOp::SlotAt => self.call_for(I64, Service::SlotAt, &[layout, plan, first, second]),
+            HeapOp::PositionOf => self.call_for(I64, Service::PositionOf, &[layout, plan, first, second]),
+            HeapOp::Characters => self.call_for(I64, Service::Characters, &[first, second]),
             HeapOp::Compare | HeapOp::Search => {
                 let service = if op == HeapOp::Search { Service::Search } else { Service::Compare };
                 let texts = [first, self.capacity_of(target), second, self.capacity_of(other)];

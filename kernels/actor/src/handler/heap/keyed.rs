@@ -1,8 +1,8 @@
 //! The buffers of dicts and sets. Entries stay in the order of their insertion.
 //!
 //! A small buffer is searched from its start, and closes the gap of a removed entry. A larger one is followed by an [`Index`], the hash
-//! of each slot's key, and a table with linear probing. There a removed entry leaves a *hole*, until all slots have been used. Hashes
-//! have a random seed, which no handler can observe.
+//! of each slot's key, a table with linear probing, and the number of holes in each group of slots. There a removed entry leaves a
+//! *hole*, until all slots have been used. Hashes have a random seed, which no handler can observe.
 
 use std::hash::{BuildHasher, Hasher};
 use std::slice::from_raw_parts;
@@ -21,6 +21,8 @@ use crate::schema::packed::write::without_trailing_zeros;
 const UNINDEXED_ROOM_MAX: usize = 32;
 /// The hash of a hole. In the table, the same number marks an unused place, and any other is a slot plus one.
 const NONE: u32 = 0;
+/// The number of slots whose holes are counted together.
+const GROUP_SLOTS: usize = 128;
 
 static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::default);
 
@@ -40,7 +42,7 @@ fn table_len(room: usize) -> usize {
 }
 
 pub(super) fn index_bytes(room: usize) -> usize {
-    size_of::<Index>() + (room + table_len(room)) * size_of::<u32>()
+    size_of::<Index>() + (room + table_len(room) + room.div_ceil(GROUP_SLOTS)) * size_of::<u32>()
 }
 
 impl Buffer {
@@ -57,6 +59,12 @@ impl Buffer {
     #[inline(always)]
     fn hash_of(self, slot: usize) -> *mut u32 {
         self.index().wrapping_add(1).cast::<u32>().wrapping_add(slot)
+    }
+
+    /// Returns the number of holes in a group of slots.
+    #[inline(always)]
+    fn holes_in(self, group: usize) -> *mut u32 {
+        self.hash_of(self.room + table_len(self.room) + group)
     }
 
     /// Returns the places of the table at which a hash may be, in their order.
@@ -184,12 +192,33 @@ pub(super) unsafe fn slot_at(buffer: Buffer, position: usize) -> usize {
     }
 }
 
+/// Returns the position of the entry in an occupied slot. [`slot_at`] then finds that position at once.
+#[inline(always)]
+pub(super) unsafe fn position_of(buffer: Buffer, slot: usize) -> usize {
+    // SAFETY: the caller's. A buffer with holes has an index.
+    unsafe {
+        if buffer.used() == buffer.len {
+            return slot;
+        }
+        let (group, within) = (slot / GROUP_SLOTS, slot % GROUP_SLOTS);
+        let earlier: u32 = from_raw_parts(buffer.holes_in(0), group).iter().sum();
+        let near = from_raw_parts(buffer.hash_of(slot - within), within).iter().map(|hash| u32::from(*hash == NONE));
+        let position = slot as u32 - earlier - near.sum::<u32>();
+        let index = &mut *buffer.index();
+        (index.cursor_slot, index.cursor_position) = (slot as u32, position);
+        position as usize
+    }
+}
+
 pub(super) unsafe fn make_hole(buffer: Buffer, slot: usize, journal: &mut Journal) {
     // SAFETY: the caller's, and the buffer has an index.
-    let (index, hash) = unsafe { (&mut *buffer.index(), &mut *buffer.hash_of(slot)) };
+    let (index, hash, holes) =
+        unsafe { (&mut *buffer.index(), &mut *buffer.hash_of(slot), &mut *buffer.holes_in(slot / GROUP_SLOTS)) };
     journal.save(index);
     journal.save(hash);
+    journal.save(holes);
     *hash = NONE;
+    *holes += 1;
     index.cursor_position -= u32::from(slot < index.cursor_slot as usize);
 }
 
@@ -218,7 +247,7 @@ pub(super) unsafe fn build_index(of: &Growing, buffer: Buffer, has_hashes: bool)
     // SAFETY: the caller's.
     unsafe {
         buffer.index().write(Index { used: buffer.len as u32, cursor_slot: 0, cursor_position: 0 });
-        buffer.hash_of(buffer.room).write_bytes(0, table_len(buffer.room));
+        buffer.hash_of(buffer.room).write_bytes(0, table_len(buffer.room) + buffer.room.div_ceil(GROUP_SLOTS));
         for slot in 0..buffer.len {
             if !has_hashes {
                 buffer.hash_of(slot).write(hash(&of.columns[0], buffer.item(0, slot)));

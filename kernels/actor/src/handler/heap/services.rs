@@ -165,6 +165,20 @@ pub unsafe extern "C" fn slot_at(of: &Layout, plan: usize, within: &Handle, posi
     unsafe { keyed::slot_at(Buffer::new(of.collection(plan), *within), position) as u64 }
 }
 
+pub unsafe extern "C" fn position_of(of: &Layout, plan: usize, within: &Handle, slot: usize) -> u64 {
+    // SAFETY: see the module.
+    unsafe { keyed::position_of(Buffer::new(of.collection(plan), *within), slot) as u64 }
+}
+
+/// Returns the number of characters that begin before a position.
+pub unsafe extern "C" fn characters(of: &Handle, end: usize) -> u64 {
+    // SAFETY: see the module.
+    let bytes = unsafe { &buffer::text(*of)[..end] };
+    // Counts in one byte are vectorized best.
+    let count = |part: &[u8]| part.iter().map(|byte| u8::from(byte >> 6 != 2)).fold(0, u8::wrapping_add);
+    bytes.chunks(128).map(|part| u64::from(count(part))).sum()
+}
+
 pub unsafe extern "C" fn append(outbox: &mut Outbox, to: &mut Handle, more: *const u8, capacity: usize) -> RunResult {
     let (heap, journal) = outbox.heap_and_journal();
     // SAFETY: see the module.

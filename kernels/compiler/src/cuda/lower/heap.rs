@@ -67,6 +67,8 @@ impl Lower<'_> {
             }
             HeapOp::Find => format!("find_key(*heap, *{first}, *{second})"),
             HeapOp::SlotAt => format!("slot_at(*{first}, {second})"),
+            HeapOp::PositionOf => format!("position_of(*{first}, {second})"),
+            HeapOp::Characters => format!("characters_before(*{first}, {second})"),
             HeapOp::Compare => format!("compare_texts({})", bytes().join(", ")),
             HeapOp::Search => format!("search_text(*heap, {})", bytes().join(", ")),
             HeapOp::Move => unreachable!("it has one argument"),

@@ -49,7 +49,7 @@ fn copies() -> impl Iterator<Item = Case> {
 }
 
 /// Strings share no changes, and are searched, compared and sorted by their bytes.
-fn strings() -> [Case; 2] {
+fn strings() -> [Case; 3] {
     let shared = r#"
         let mut a = String::from("ab");
         let _ = a.push_str(if a.is_empty() { "?" } else { "c" });
@@ -72,10 +72,16 @@ fn strings() -> [Case; 2] {
         let mut words = List::from([String::from("b"), String::from("ab"), String::new(), String::from("a")]);
         words.sort();
         ((s.len() as u32, s.find("ß").unwrap_or(99) as u32, s.byte(0).unwrap_or(0)), [s.starts_with(t), s.ends_with("er"), s.contains("x"), s == "größer", s < String::from("h")], words, copy)"#;
+    let counted = r#"
+        let t: Text<4> = "aé";
+        let mut long = String::new();
+        for _ in 0..100 { long.push_str("é€a"); }
+        (long.char_count(), String::new().char_count(), [t.byte(1), t.byte(3), t.byte(4), t.byte(-1i64)])"#;
     let results = json!([[8, 4, 103], [true, true, false, true, true], ["", "a", "ab", "b"], "gr"]);
     [
         ("List<String>", shared.into(), Ok(json!(["abcd", "abce", "ab!", "abceabce", "x"]))),
         ("((u32, u32, u8), [bool; 5], List<String>, Text<4>)", compared.into(), Ok(results)),
+        ("(u32, u32, [Option<u8>; 4])", counted.into(), Ok(json!([300, 0, [195, null, null, null]]))),
     ]
 }
 
@@ -95,16 +101,22 @@ fn loops() -> [Case; 2] {
 }
 
 /// Keys of several parts, and declared collections whose items grow.
-fn nested() -> [Case; 2] {
+fn nested() -> [Case; 3] {
     let keys = r#"let mut all: Dict<(u8, String, Text<3>), u32> = Dict::new();
         for n in 0..100u32 { all.insert(((n % 50) as u8, String::from(if n % 2 == 0 { "a" } else { "ab" }), "x"), n); }
         for n in 0..45u8 { all.remove(&(n, String::from("a"), "x")); all.remove(&(n, String::from("ab"), "x")); }
         all.remove(&(47, String::from("ab"), "y"));
         let mut left: List<u32> = List::new(); for n in all.values() { left.push(*n); } left"#;
+    let positions = "let (mut all, mut few): (Set<u32>, Map<u32, u8, 4>) = (Set::new(), Map::new());
+        for n in 0..400 { all.insert(n); }
+        for n in 0..200 { all.remove(&(2 * n)); }
+        assert!(few.insert(7, 1) && few.insert(5, 2));
+        [all.position(&399), all.position(&1), all.position(&257), all.position(&256), few.position(&5), few.position(&0)]";
     let ring = "let mut ring: Ring<List<u8>, 2> = Ring::new(); for n in 0..3u8 { ring.push(List::from([n])); }
         let mut copy = ring; for list in copy.iter_mut() { list.push(9); } (ring, copy)";
     [
         ("List<u32>", keys.into(), Ok(json!([95, 96, 97, 98, 99]))),
+        ("[Option<u32>; 6]", positions.into(), Ok(json!([199, 0, 128, null, 1, null]))),
         ("(Ring<List<u8>, 2>, Ring<List<u8>, 2>)", ring.into(), Ok(json!([[[1], [2]], [[1, 9], [2, 9]]]))),
     ]
 }

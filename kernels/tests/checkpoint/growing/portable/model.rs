@@ -76,6 +76,11 @@ pub mod store {
         for n in state.seen.iter() {
             sum = mixed(sum, *n as u64);
         }
+        for step in 0..state.seen.len() as u32 {
+            let at = step * 97 % state.seen.len() as u32;
+            let n = state.seen.get(at).copied().unwrap_or(0);
+            assert!(state.seen.position(&n) == Some(at) && state.seen.position(&(n + 300)).is_none());
+        }
         for (key, item) in state.items.iter() {
             assert!(state.items.contains_key(key) && item.name.starts_with(*key));
             sum = mixed(sum, item.name.len() as u64 + item.marks.iter().map(|n| *n as u64).sum::<u64>());
