@@ -405,6 +405,7 @@ impl Segment {
             of.actors_max.store(u64::MAX, Ordering::Relaxed);
             of.bytes_max.store(u64::MAX, Ordering::Relaxed);
         }
+        segment.refuse_hand_over(shape.hands_over == 0);
         segment.node().spare_bytes.store(u64::MAX, Ordering::Relaxed);
         segment.node().clock_offset_ns.store(MonotonicClock::of_this_process().offset_ns, Ordering::Relaxed);
         Ok(Arc::new(segment))

@@ -16,7 +16,7 @@ use ringhold_wire::network::{BoxFuture, Network};
 use rustc_hash::FxHashSet;
 use tokio::task::AbortHandle;
 
-use crate::config::{Config, Device as DeviceConfig, DeviceKind, Fallback};
+use crate::config::{Config, Device as DeviceConfig, DeviceKind};
 use crate::device::checkpointer;
 use crate::device::cuda::sharers;
 use crate::device::dispatcher::Retention;
@@ -93,7 +93,7 @@ impl DeviceFactory {
     /// The device is not available, or its checkpoints cannot be read.
     pub fn make(&self, About { name, kept_as, index, number }: About, planned: &Planned) -> Result<NewDevice, Error> {
         let device = &planned.device;
-        check_fits(&self.config, &self.registry, device)?;
+        check_fits(&self.registry, device.kind)?;
         let keeps = match &self.checkpoints {
             Some(store) => Some(self.keeps(&kept_as, number, store)?),
             None => None,
@@ -122,6 +122,9 @@ impl DeviceFactory {
                 backend.host.share_gpu();
             }
             backends.push(backend);
+        }
+        if keeps.is_none() || planned.fallbacks.is_empty() {
+            backends.iter_mut().for_each(|backend| backend.shape.hands_over = 0);
         }
         // A GPU must be able to restore every message that its fallback has accepted, or to hand it over again.
         let least =
@@ -253,18 +256,10 @@ impl NewDevice {
 }
 
 /// Checks that a device can run all types.
-pub(super) fn check_fits(config: &Config, registry: &Registry, device: &DeviceConfig) -> Result<(), TooLarge> {
-    if matches!(device.kind, DeviceKind::Auto | DeviceKind::Cpu) {
-        return Ok(());
-    }
-    let can_hand_over = config.checkpoints.enabled && device.fallback != Fallback::None;
-    match registry.types().iter().find(|of| of.heap.is_some()) {
-        Some(of) if !can_hand_over => Err(TooLarge(format!(
-            "actor type `{}` uses a `String`, `List`, `Dict` or `Set` without a capacity, so a GPU must be able to hand it over to \
-             the CPU: turn on checkpoints and the device's `fallback`, declare capacities, or give the node only CPU devices",
-            of.schema.name
-        ))),
-        _ => registry.check_slots(PLAIN_BYTES_MAX),
+pub(super) fn check_fits(registry: &Registry, kind: DeviceKind) -> Result<(), TooLarge> {
+    match kind {
+        DeviceKind::Auto | DeviceKind::Cpu => Ok(()),
+        DeviceKind::Cuda | DeviceKind::Emulated => registry.check_slots(PLAIN_BYTES_MAX),
     }
 }
 

@@ -286,8 +286,7 @@ fn plan_devices(
 ) -> Result<Vec<Planned>, Error> {
     let mut wanted = config.devices.clone();
     for device in wanted.0.iter_mut().filter(|device| device.kind == config::DeviceKind::Auto && registry.grows()) {
-        let on_gpu = config::Device { kind: config::DeviceKind::Cuda, ..device.clone() };
-        if super::factory::check_fits(config, registry, &on_gpu).is_err() {
+        if factory::check_fits(registry, config::DeviceKind::Cuda).is_err() {
             device.kind = config::DeviceKind::Cpu;
         }
     }

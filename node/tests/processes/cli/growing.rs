@@ -109,15 +109,39 @@ fn growing_room() -> String {
 }
 
 #[test]
-fn a_ring_kernel_that_cannot_hand_over_refuses_them() {
+#[ignore = "slow"]
+fn a_ring_kernel_that_cannot_hand_over_refuses_only_the_values_that_outgrow_it() {
     let folder = scratch();
-    fs::write(folder.path().join("room.rs"), growing_room()).unwrap();
-    for lack in ["fallback = \"none\"", "[checkpoints]\nenabled = \"off\""] {
-        let config = format!("[actors]\nsource = \"room.rs\"\n[[devices]]\nkind = \"emulated\"\n{lack}");
-        fs::write(folder.path().join("node.toml"), config).unwrap();
-        let started = run(folder.path(), &["node", "start", "--config", "node.toml", "--listen", "127.0.0.1:0"]);
-        assert_ne!(started.says("`room` uses a `String`").says("hand it over to the CPU").code, 0);
-    }
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    fs::write(path("room.rs"), growing_room()).unwrap();
+    let config =
+        |device: &str| format!("[actors]\nsource = {:?}\n[[devices]]\nname = \"d\"\n{device}", path("room.rs"));
+    let ask = |node: &Node, text: &str| {
+        ringhold(node, &["actor", "ask", "room", "a", &json!({"Post": {"by": "ada", "text": text}}).to_string()])
+    };
+    let (page, alone) = ("x".repeat(3_000), config("kind = \"emulated\"\nworkers = 1\nfallback = \"none\""));
+    fs::write(path("posts.csv"), format!("_name,by,text\n{}", format!("a,ada,{page}\n").repeat(100))).unwrap();
+    let fill = |node: &Node| ringhold(node, &["actor", "tell", "room", "Post", "--file", &path("posts.csv")]);
+    let posts = |node: &Node| list(node, &["--columns", "posts.len"])[0]["posts.len"].as_u64().unwrap();
+
+    let node = Node::start_with(folder.path(), &alone);
+    fill(&node);
+    ask(&node, &page).says("too large for this GPU");
+    ask(&node, &page.repeat(2)).says("3036");
+    let kept = posts(&node);
+    assert!((80..100).contains(&kept), "{kept}");
+    assert_eq!(runs_on(&node, "emulated")["backends"].as_array().unwrap().len(), 1);
+    node.kill();
+
+    // A state that has grown on a CPU stays stored until the device can hand it over.
+    let node = Node::start_with(folder.path(), &config("kind = \"cpu\""));
+    fill(&node).ends(0);
+    node.kill();
+    fs::write(path("alone.toml"), &alone).unwrap();
+    let start = ["node", "start", "--config", "alone.toml", "--data-dir", "data", "--listen", "127.0.0.1:0"];
+    assert_ne!(run(folder.path(), &start).says("for a state: give the device a CPU `fallback`").code, 0);
+    let node = Node::start_with(folder.path(), &config("kind = \"emulated\"\nworkers = 1"));
+    assert_eq!(posts(&node), kept + 100);
 }
 
 /// Returns the status of the first device, once it runs on this backend and no trial is due.

@@ -166,8 +166,7 @@ impl Preparer {
     /// Fills the kernel cache, so that the devices need not compile during the pause.
     async fn compile_kernels(&self, config: &Config, registry: &Arc<Registry>) -> Result<(), Failed> {
         for (index, Planned { device, unusable, .. }) in self.planned.iter().enumerate() {
-            factory::check_fits(config, registry, device)
-                .map_err(|why| Failed::new(Code::Conflict, why.to_string()))?;
+            factory::check_fits(registry, device.kind).map_err(|why| Failed::new(Code::Conflict, why.to_string()))?;
             let kernel = Kernel {
                 device,
                 sharers: sharers(&config.devices, device.gpu).max(1),

@@ -232,7 +232,8 @@ impl Supervision {
                 self.recovered();
             }
             self.accept_if_proven();
-            let event = self.report_failure(event);
+            let too_large = if matches!(event, Event::Tick) { self.end_if_outgrown().await } else { None };
+            let event = self.report_failure(too_large.map_or(event, Event::Over));
             resumes = matches!(event, Event::Resume);
             effects = self.supervisor.step(self.observed.look(self.now()), event);
             if effects.is_empty() && self.hand_over_if_outgrown().await {
