@@ -40,7 +40,7 @@ class Line:
 
 
 class Cart(ringhold.Actor):
-    """The cart of docs/python-actors.md, with the default capacities."""
+    """The cart of docs/python-actors.md."""
 
     key: str
     lines: dict[str, Line]

@@ -8,7 +8,7 @@ import datetime as dt
 import decimal
 import json
 import uuid
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from typing import Any
 
@@ -291,10 +291,6 @@ def _written(of: t.Type, value: Any) -> Any:
             return {member.label: inside} if t.variant_fields(member) else member.label
         case t.Tuple(items) if isinstance(value, tuple) and len(value) == len(items):
             return tuple(map(_written, items, value))
-        case t.Text(size, full) if full and isinstance(value, str) and len(value.encode(errors="replace")) > size:
-            raise MessageError(full.partition(": ")[2], expected=str(of))
-        case t.Container(size=size, full=full) if full and isinstance(value, Collection) and len(value) > size:
-            raise MessageError(full.partition(": ")[2], expected=str(of))
         case t.Simple(takes_integers=True) if isinstance(value, int) and abs(value) > t.EXACT_MAX:
             raise MessageError(f"{value} is beyond 2**53: declare an `int`", expected="int | float")
         case t.DECIMAL:

@@ -75,7 +75,7 @@ def conformed(of: t.Type, value: Any) -> Any:
             raise OverflowError("the integer is beyond 2**53")
         case t.FLOAT if hasattr(value, "__float__") and not (isinstance(value, bool) or is_sequence(value)):
             return float(value)
-        case t.Text(size) if isinstance(value, str) and "\0" not in value:
+        case t.Text(size) if isinstance(value, str) and (of.grows or "\0" not in value):
             if len(value.encode()) > size:
                 raise ValueError(of.overflow.partition(": ")[2])
             return value

@@ -26,7 +26,7 @@ class Width:
 
 @dataclasses.dataclass(frozen=True)
 class AtMost:
-    """The capacity of a list that starts empty: `Annotated[list[int], ringhold.AtMost(500)]`."""
+    """Limits a list that starts empty: `Annotated[list[int], ringhold.AtMost(500)]`."""
 
     size: int
 

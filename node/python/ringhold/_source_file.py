@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 from . import _binary
-from ._notes import default_capacities
 from ._schema.classes import is_actor_class, own_members, type_name
 from ._schema.source import Location, TooLarge, find_member
 from ._translate import HEADER, SOURCE_BYTES_MAX, Translation, translate
@@ -22,7 +21,6 @@ from .errors import Error, SourceError
 
 # See docs/limits.md.
 _REPLY_BYTES_MAX = 1_000_000
-_noted: set[str] = set()
 
 
 def write(translation: Translation, path: Path, binary: Path) -> None:
@@ -42,7 +40,6 @@ def write(translation: Translation, path: Path, binary: Path) -> None:
         error.code = failure.get("code", error.code)
         raise error
     _check_replies(result["actors"])
-    _note_defaults(translation, result["actors"])
 
 
 def _longest_line(translation: Translation) -> Location | None:
@@ -52,16 +49,6 @@ def _longest_line(translation: Translation) -> Location | None:
         if isinstance(origin, Location):
             sizes[origin] += len(line)
     return max(sizes, key=sizes.__getitem__, default=None)
-
-
-def _note_defaults(translation: Translation, checked: list[Any]) -> None:
-    """Prints the capacities that the classes have not declared, once for each process."""
-    for cls, actor in translation.actors.items():
-        [sizes] = [each for each in checked if each["name"] == type_name(cls)]
-        note = default_capacities(cls, actor, sizes["state_bytes"])
-        if note and note not in _noted:
-            _noted.add(note)
-            print(note, file=sys.stderr)
 
 
 def read(path: Path) -> str:

@@ -6,6 +6,7 @@ from decimal import Decimal
 from pathlib import Path
 
 import pandas as pd
+import pyarrow as pa
 import pytest
 
 import ringhold
@@ -211,3 +212,42 @@ def test_another_method_renames_no_reply(load):
         "M2Result",
         "ListText",
     }
+
+
+BUCKET = """
+class Bucket(ringhold.Actor):
+    tokens: float = 10
+    prices: dict[str, int] = {"tea": 3}
+    used: int
+    def take(self, n: int) -> float:
+        assert n >= 0
+        self.tokens -= n
+        self.prices["tea"] += n
+        return self.tokens
+"""
+
+
+def test_defaults_survive_faults_loads_deploys_and_restarts(load, tmp_path):
+    bucket, data_dir = load(BUCKET).Bucket, tmp_path / "data"
+    with ringhold.start(actors=[bucket], data_dir=data_dir, timeout=120) as cluster:
+        buckets = cluster.actors(bucket)
+        with pytest.raises(ringhold.Fault):
+            buckets[1].take(-1)
+        assert (buckets[1].tokens, buckets[1].prices) == (10.0, {"tea": 3})
+        assert (buckets[1].take(10), buckets[2].take(1), buckets[1].take(0)) == (0.0, 9.0, 0.0)
+
+        (file := tmp_path / "rows.csv").write_text("_key,tokens,used\n3,0,1\n4,,2\n")
+        options = ["--address", cluster.address, "--data-dir", data_dir, "--deadline", "60s", "--json"]
+        command = [cluster.binary, "actor", "import", file, "--type", "bucket", "--yes", *options]
+        assert "error" not in json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
+        assert (buckets[3].take(0), buckets[4].take(0)) == (0.0, 10.0)
+
+        buckets = cluster.deploy(load(BUCKET.replace("used: int", "used: int = 1").replace(" = 10", "")).Bucket)
+        assert (buckets[1].used, buckets[4].tokens) == (0, 10.0)
+        bucket = load(BUCKET.replace("= 10", "= 20\n    label: str = 'new'")).Bucket
+        buckets = cluster.deploy(bucket)
+        assert (buckets[1].take(0), buckets[1].label, buckets[2].label, buckets[5].take(0)) == (0.0, "new", "new", 20.0)
+    with ringhold.start(actors=[bucket], data_dir=data_dir, timeout=120) as cluster:
+        assert cluster.actors(bucket)[1].prices == {"tea": 13}
+        rows = pa.table(cluster.snapshot().table(bucket, columns="tokens")).to_pylist()
+        assert sorted(row["tokens"] for row in rows) == [0.0, 0.0, 9.0, 10.0, 20.0]

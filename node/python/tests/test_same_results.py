@@ -6,9 +6,11 @@ RINGHOLD_PROGRAM_SEED selects other random expressions and messages.
 import ast
 import dataclasses
 import decimal
+import inspect
 import math
 import os
 import random
+import re
 import time
 from collections import Counter, deque
 from datetime import UTC, date, datetime, timedelta
@@ -510,6 +512,15 @@ def compare_message(ours, theirs, name, arguments):
 
 def test_everyday_python_agrees(everyday_class):
     compare_everyday(*everyday_class)
+
+
+@pytest.mark.parametrize("cls", [everyday.Words, everyday_library.Ledger, everyday_library.Parser])
+def test_text_with_a_declared_size_agrees(cls, load):
+    """The operations on such text are other code."""
+    source = re.sub(r"(?<=\w: )str(?=[,)])", "Annotated[str, 64]", inspect.getsource(inspect.getmodule(cls)))
+    declared = getattr(load(source), cls.__name__)
+    with ringhold.start(actors=[declared], config={"actors": {"fast": [describe(cls).name]}}, timeout=120) as cluster:
+        compare_everyday(declared, cluster.actors(declared))
 
 
 def compare_everyday(cls, actors):

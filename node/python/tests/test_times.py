@@ -1,6 +1,7 @@
 """Timestamps and durations, as single values, in columns and in tables."""
 
 import datetime as dt
+import time
 
 import duckdb
 import numpy as np
@@ -103,3 +104,27 @@ def test_tables_have_times_and_filter_by_them(custom, parking):
 
 def test_a_timestamp_beyond_the_year_9999_is_text(parking):
     assert parking[7].ask("Park", at="+010000-01-01", stay=None).until == "+010000-01-01T00:00:00.000000Z"
+
+
+def test_the_clocks_read_the_time_of_the_message(load):
+    source = """
+import time as clock
+from time import monotonic
+def stamp() -> datetime:
+    return datetime.now(timezone.utc)
+@dataclasses.dataclass
+class Lap:
+    seconds: float = dataclasses.field(default_factory=clock.time)
+    ends: list[datetime] = dataclasses.field(default_factory=lambda: [datetime.now(timezone.utc)])
+class Watch(ringhold.Actor):
+    def read(self) -> tuple[float, float, datetime, datetime]:
+        assert isinstance(stamp(), datetime) and Lap() == Lap(clock.time(), [self.now])
+        return clock.time(), max(monotonic() for _ in range(2)), stamp(), self.now
+"""
+    module, test = load(source), ringhold.testing.Cluster()
+    test.advance(dt.timedelta(seconds=1.5))
+    assert test.actors(module.Watch)[1].read() == (test.now.timestamp(),) * 2 + (test.now,) * 2
+    assert (module.clock, module.datetime) == (time, dt.datetime)
+    with ringhold.start(actors=[module.Watch], timeout=120) as cluster:
+        seconds, again, stamped, now = cluster.actors(module.Watch)[1].read()
+        assert seconds == again == now.timestamp() and stamped == now and now.tzinfo == dt.UTC

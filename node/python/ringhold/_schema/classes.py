@@ -23,6 +23,7 @@ from .trees import reloaded_annotations
 
 TEXT_KEYS = "For text, declare `key: str` in the class"
 
+_KEY_BYTES = 64
 _KEY_BYTES_MAX = 255
 # The attributes of handles, and the columns that every table has.
 _RESERVED = ("_type", "_key", "_name", "_handled", "_faults", "_effects", "_codec")
@@ -121,35 +122,20 @@ def read_parameters(function: FunctionType, owner: type | None) -> tuple[inspect
         return whole.replace(parameters=parameters), evaluated
 
 
-def read_signature(function: FunctionType, owner: type | None, key: t.Type = t.U64) -> Signature:
-    """Reads a function whose parameters all have types. Its default capacities fit into messages with such a key."""
+def read_signature(function: FunctionType, owner: type | None) -> Signature:
+    """Reads a function whose parameters all have types."""
     bindable, annotations = read_parameters(function, owner)
     with blamed(location_of(function)):
-        types = []
+        parameters = []
         for name in bindable.parameters:
             if bindable.parameters[name].kind == inspect.Parameter.VAR_POSITIONAL:
                 raise Unsupported("a message cannot have a `*` parameter: name each parameter, or take a list")
             if name not in annotations:
                 raise Unsupported(f"`{name}` needs a type: write it as `{name}: int`")
-            types.append(capacities.named(hints.read_value(annotations[name]), f"`{name}` of `{function.__name__}`"))
-        parameters = tuple(zip(bindable.parameters, capacities.fitted(types, key), strict=True))
+            parameters.append((name, hints.read_value(annotations[name])))
         returned = annotations.get("return")
-        subject = f"the result of `{function.__name__}`"
-        result = t.HOLE if hints.is_vague(returned) else _result(hints.read(returned), subject, key)
-        return Signature(
-            function, bindable, tuple((n, answerable(of, key)) for n, of in parameters), result, parts(function)
-        )
-
-
-def _result(of: t.Type, subject: str, key: t.Type) -> t.Type:
-    return capacities.fitted([capacities.named(capacities.resized(of, capacities.ENTRIES), subject)], key)[0]
-
-
-def answerable(of: t.Type, key: t.Type) -> t.Type:
-    """Gives the replies of askers the capacities that results have."""
-    if isinstance(of, t.Asker):
-        return t.Asker(_result(of.reply, "the answer", key))
-    return of.with_parts([answerable(part, key) for part in of.parts]) if of.has_askers else of
+        result = t.HOLE if hints.is_vague(returned) else hints.read(returned)
+        return Signature(function, bindable, tuple(parameters), result, parts(function))
 
 
 def is_actor_class(value: object) -> bool:
@@ -192,7 +178,7 @@ def describe(cls: type, problems: Problems | None = None) -> ActorClass:
     given: dict[str, Any] = {}
     for field, annotation in annotations.items():
         with found.noting(), blamed_on(cls, field):
-            state[field] = answerable(_attribute(field, annotation(), members, given), key)
+            state[field] = _attribute(field, annotation(), members, given)
     messages: dict[str, Message] = {}
     replies: dict[str, t.Type] = {}
     public = [each for each, member in members.items() if inspect.isfunction(member) and not each.startswith("_")]
@@ -201,7 +187,7 @@ def describe(cls: type, problems: Problems | None = None) -> ActorClass:
             _check_member(cls, method, member)
             if method in public:
                 with blamed(location_of(member)):
-                    messages[method] = _message(method, read_signature(member, cls, key), messages)
+                    messages[method] = _message(method, read_signature(member, cls), messages)
     with found.noting(), blamed_on(cls):
         replies = _replies(messages, key)
         if not t.identifier(name).removeprefix("r#").isidentifier():
@@ -227,9 +213,10 @@ def _check_member(cls: type, name: str, member: object) -> None:
 
 def _key(hint: Any, members: dict[str, Any]) -> t.Type:
     key = hint if hint is t.DEFAULT_KEY else t.U64 if hint is int else hints.read(hint)
+    key = t.Text(_KEY_BYTES) if key == t.STRING else key
     if "key" in members or not (key in (t.U64, t.UUID) or (isinstance(key, t.Text) and key.size <= _KEY_BYTES_MAX)):
         raise Unsupported(f"invalid `key`: declare it as `int`, `UUID`, or `Annotated[str, N]` up to {_KEY_BYTES_MAX}")
-    return t.Text(key.size) if isinstance(key, t.Text) else key
+    return key
 
 
 def _attribute(name: str, hint: Any, members: dict[str, Any], given: dict[str, Any]) -> t.Type:
@@ -245,7 +232,7 @@ def _attribute(name: str, hint: Any, members: dict[str, Any], given: dict[str, A
         default = default.default if factory is dataclasses.MISSING else factory()
         if not (factory is dataclasses.MISSING or hints.is_constant(factory) or hints.is_record(type(default))):
             raise Unsupported("all actors start with the same default: assign this attribute in a method instead")
-    of = capacities.named(hints.refined(of, default), f"`self.{name}`")
+    of = hints.refined(of, default)
     if name not in members or default is dataclasses.MISSING:
         defaults.initial(of)
     elif isinstance(of, t.Union) or of == t.UUID or defaults.has_any(of) or not t.is_zero(of, default):
@@ -288,7 +275,7 @@ def _shared(types: list[t.Type], key: t.Type) -> t.Type | None:
     shared: t.Type | None = types[0]
     for of in types:
         shared = shared and t.joined(shared, of)
-    return shared if shared in types or (shared and capacities.fits([shared], key)) else None
+    return shared if shared in types or (shared and capacities.fits(shared, key)) else None
 
 
 def _has_own_reply(of: t.Type) -> bool:

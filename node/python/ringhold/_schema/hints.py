@@ -17,12 +17,9 @@ from collections.abc import Callable, Mapping
 from typing import Annotated, Any
 
 from .._declare import Asker, AtMost, Width
-from . import capacities
 from . import types as t
 from .source import TooLarge, Unsupported, blamed_on
 
-# The limit of the Rust subset.
-ITEMS_MAX = 1 << 20
 _SIMPLE: dict[object, t.Type] = {int: t.INT, None: t.NONE} | {
     of.python: of for of in (t.FLOAT, t.BOOL, t.NONE, t.TIME, t.DATE, t.DELTA, t.DECIMAL, t.UUID)
 }
@@ -108,10 +105,9 @@ def _read(hint: Any, within: tuple[type, ...]) -> t.Type:
         if cls in _SIMPLE:
             return _SIMPLE[cls]
         if cls is str:
-            return t.Text(capacities.TEXT_BYTES, capacities.UNNAMED)
+            return t.STRING
         if cls in _COLLECTIONS:
-            size = capacities.NESTED_ENTRIES if within else capacities.ENTRIES
-            return dataclasses.replace(_collection(_COLLECTIONS[cls], arguments, size, within), full=capacities.UNNAMED)
+            return _collection(_COLLECTIONS[cls], arguments, within)
         if cls is Asker:
             if not arguments:
                 raise Unsupported("an asker needs the type of its reply: write it as `Asker[int]`")
@@ -153,7 +149,7 @@ def read_value(hint: Any, within: tuple[type, ...] = ()) -> t.Type:
     return of
 
 
-def _collection(cls: type, arguments: tuple[Any, ...], size: int, within: tuple[type, ...]) -> t.Container:
+def _collection(cls: type, arguments: tuple[Any, ...], within: tuple[type, ...]) -> t.Container:
     arguments = (*arguments, int) if cls is collections.Counter else arguments[:1] if cls is tuple else arguments
     if len(arguments) != 1 + (cls in _DICTS):
         items = (
@@ -163,8 +159,8 @@ def _collection(cls: type, arguments: tuple[Any, ...], size: int, within: tuple[
         raise Unsupported(f"the items need a type: write it as `{cls.__name__}[{items}]`{other}")
     *key, item = (read_value(each, (*within, cls)) for each in arguments)
     if key:
-        return t.Dict(item, size, key[0], cls)
-    return t.Set(item, size, cls) if cls in (set, frozenset) else t.Vector(item, size, cls)
+        return t.Dict(item, t.GROWS, key[0], cls)
+    return t.Set(item, t.GROWS, cls) if cls in (set, frozenset) else t.Vector(item, t.GROWS, cls)
 
 
 def _annotated(inner: Any, notes: tuple[object, ...], within: tuple[type, ...]) -> t.Type:
@@ -174,11 +170,11 @@ def _annotated(inner: Any, notes: tuple[object, ...], within: tuple[type, ...]) 
     if not isinstance(of, t.Text | t.Container) or not sizes:
         return of
     size = sizes[-1].size if isinstance(sizes[-1], AtMost) else sizes[-1]
-    if type(size) is not int or not 1 <= size <= ITEMS_MAX:
-        raise Unsupported(f"invalid size {size!r}: write a number from 1 to {ITEMS_MAX:,}")
+    if type(size) is not int or not 1 <= size <= t.SIZE_MAX:
+        raise Unsupported(f"invalid size {size!r}: write a number from 1 to {t.SIZE_MAX:,}")
     if isinstance(of, t.Vector) and of.cls is not tuple and not isinstance(sizes[-1], AtMost):
         return t.List(of.item, size) if of.cls is list else t.Deque(of.item, size)
-    return dataclasses.replace(of, size=size, full="")
+    return dataclasses.replace(of, size=size)
 
 
 def union(given: list[t.Type]) -> t.Type:
@@ -248,7 +244,7 @@ def _record(cls: type, within: tuple[type, ...]) -> t.Record:
                 raise Unsupported("a record cannot contain an asker: keep both in a tuple")
             if of.is_container and field.default_factory is not dataclasses.MISSING:
                 of = refined(of, field.default_factory())
-            fields.append((field.name, capacities.named(of, f"`{cls.__name__}.{field.name}`")))
+            fields.append((field.name, of))
     return t.Record(cls, tuple(fields))
 
 
@@ -268,7 +264,7 @@ def _plain_record(cls: type, within: tuple[type, ...]) -> t.Record:
             t.identifier(name)
             if (of := read_value(annotation(), (*within, cls))).has_askers:
                 raise Unsupported("a record cannot contain an asker: keep both in a tuple")
-            fields.append((name, capacities.named(of, f"`{cls.__name__}.{name}`")))
+            fields.append((name, of))
     return t.Record(cls, tuple(fields)) if is_named_tuple(cls) else t.Entries(dict, tuple(fields), cls)
 
 

@@ -22,6 +22,10 @@ TUPLE_ITEMS_MAX = 8
 PARTS_MAX = 1 << 14
 _VALUES_MAX = 1 << 24
 TOO_MANY_PARTS = f"this type has more than {PARTS_MAX:,} fields, with those of its parts: keep repeated parts in a list"
+GROWS = 1 << 28
+"""The size of a text or a collection that has no capacity. It exceeds every other."""
+SIZE_MAX = 1 << 20
+"""The largest capacity in the Rust subset."""
 EXACT_MAX = 2**53
 """A float holds every integer up to this."""
 DECIMAL_DIGITS = 28
@@ -35,8 +39,8 @@ KEYWORDS = frozenset(
 # These cannot even be raw identifiers.
 UNUSABLE = frozenset(["_", "Self", "crate", "gen", "self", "super"])
 _TAKEN_TYPES = frozenset(
-    "Actor ActorId Asker Box Context Date Decimal Duration Err Fault Key Map Message None Ok Option Reply Result Ring "
-    "Schema Self Set Some State String Text Timer Timestamp TypeId Uuid Vec".split()
+    "Actor ActorId Asker Box Context Date Decimal Dict Duration Err Fault Key List Map Message None Ok Option Reply "
+    "Result Ring Schema Self Set Some State String Text Timer Timestamp TypeId Uuid Vec".split()
 )
 
 Fields = tuple[tuple[str, "Type"], ...]
@@ -97,6 +101,15 @@ class Type:
     @property
     def has_askers(self) -> bool:
         return any(isinstance(part, Asker) for part in self.walk())
+
+    @property
+    def grows(self) -> bool:
+        """Whether it is a text or a collection without a capacity."""
+        return False
+
+    @property
+    def has_growing_parts(self) -> bool:
+        return any(part.grows for part in self.walk())
 
     def __str__(self) -> str:
         return self.python.__name__
@@ -175,21 +188,31 @@ HOLE = Simple(object, "bool", "Unknown")
 @dataclass(frozen=True)
 class Text(Type):
     size: int
-    full: str = field(default="", compare=False)
-    """If the size is a default, the cause of the fault that exceeding it raises."""
     python = str
     label = "Text"
 
     @property
+    def grows(self) -> bool:
+        return self.size == GROWS
+
+    @property
     def overflow(self) -> str:
-        return self.full or f"ValueError: the text is longer than {self.size} bytes"
+        return f"ValueError: the text is longer than {self.size} bytes"
 
     @property
     def rust(self) -> str:
-        return f"Text<{self.size}>"
+        return "String" if self.grows else f"Text<{self.size}>"
 
     def __str__(self) -> str:
-        return "str" if self.full else f"Annotated[str, {self.size}]"
+        return "str" if self.grows else f"Annotated[str, {self.size}]"
+
+
+STRING = Text(GROWS)
+
+
+def capacity_for(most: int, limit: int = SIZE_MAX) -> int:
+    """Returns the size for a computed value of at most this many bytes or items. Above the limit, it grows instead."""
+    return max(most, 1) if most <= limit else GROWS
 
 
 @dataclass(frozen=True)
@@ -291,6 +314,11 @@ def _digest(value: object) -> str:
 
 def is_declared_record(of: Type) -> bool:
     return isinstance(of, Record) and not (isinstance(of, Entries) and not of.declared)
+
+
+def lacks_size(of: Type) -> bool:
+    """Returns whether an annotation leaves a size open. Those in records are part of the record."""
+    return of.grows or (not is_declared_record(of) and any(map(lacks_size, of.parts)))
 
 
 def is_alike(a: Type, b: Type) -> bool:
@@ -412,13 +440,15 @@ class Tuple(Type):
 class Container(Type):
     item: Type
     size: int
-    full: str = field(default="", compare=False, kw_only=True)
-    """If the size is a default, the cause of the fault that exceeding it raises."""
     is_container: ClassVar[bool] = True
 
     @property
+    def grows(self) -> bool:
+        return self.size == GROWS
+
+    @property
     def overflow(self) -> str:
-        return self.full or f"OverflowError: the {self.python.__name__} is full, with {self.size} entries"
+        return f"OverflowError: the {self.python.__name__} is full, with {self.size} entries"
 
     def with_parts(self, parts: Sequence[Type]) -> Type:
         return replace(self, item=parts[0])
@@ -435,7 +465,7 @@ class Container(Type):
         return self._sized(f"{self.python.__name__}[{self.item}]", self.size)
 
     def _sized(self, text: str, size: object) -> str:
-        return text if self.full else f"Annotated[{text}, {size}]"
+        return text if self.grows else f"Annotated[{text}, {size}]"
 
 
 @dataclass(frozen=True)
@@ -470,7 +500,7 @@ class Vector(Container):
 
     @property
     def rust(self) -> str:
-        return f"Ring<{self.item.rust}, {self.size}>"
+        return f"List<{self.item.rust}>" if self.grows else f"Ring<{self.item.rust}, {self.size}>"
 
     def __str__(self) -> str:
         items = f"{self.item}, ..." if self.cls is tuple else self.item
@@ -491,7 +521,7 @@ class Set(Container):
 
     @property
     def rust(self) -> str:
-        return f"Set<{self.item.rust}, {self.size}>"
+        return f"Set<{self.item.rust}>" if self.grows else f"Set<{self.item.rust}, {self.size}>"
 
 
 @dataclass(frozen=True)
@@ -522,7 +552,8 @@ class Dict(Container):
 
     @property
     def rust(self) -> str:
-        return f"Map<{self.key.rust}, {self.item.rust}, {self.size}>"
+        parts = f"{self.key.rust}, {self.item.rust}"
+        return f"Dict<{parts}>" if self.grows else f"Map<{parts}, {self.size}>"
 
     @property
     def label(self) -> str:

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import ast
+import functools
 import typing
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
-from .._schema import capacities, hints
+from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Consequence, Unsupported
-from . import consumers, dicts, expressions, loops, objects, sequences
+from . import consumers, dicts, expressions, loops, objects, sequences, texts
 from .code import NOTHING, Value
 from .places import Effect, Kind, Place, Root, Step, inner
 from .scope import Scope
@@ -28,6 +29,7 @@ class _Target(NamedTuple):
     held: list[Value]
     load: Callable[[], Value]
     store: Callable[..., None]
+    place: Place | None = None
 
 
 def annotate(s: Scope, target: ast.expr, annotation: ast.expr, node: ast.expr | None) -> None:
@@ -47,13 +49,13 @@ def annotate(s: Scope, target: ast.expr, annotation: ast.expr, node: ast.expr | 
         if node:
             assign(s, [target], node)
         return
-    of = s.module.declare(capacities.named(capacities.resized(of, s.module.capacity), f"`{target.id}`"))
+    of = s.module.declare(of)
     value = s.expr(node, of) if node else None
     if value and isinstance(of, t.Dict) and isinstance(value.type, t.Dict):
         of = replace(of, cls=value.type.cls)
     if value and isinstance(of, t.Vector) and isinstance(value.type, t.Deque):
         of = t.Deque(of.item, value.type.size)
-    is_inferred = any(capacities.defaults_in(of))
+    is_inferred = t.lacks_size(of)
     variable = s.frame.variables.get(target.id) or s.declare(target.id, of, is_inferred=is_inferred)
     if variable.type != of and not is_inferred:
         raise Unsupported(f"`{target.id}` has another type already: choose another name")
@@ -78,6 +80,9 @@ def wanted(s: Scope, target: ast.expr) -> t.Type | None:
 def assign(s: Scope, targets: list[ast.expr], node: ast.expr) -> None:
     if len(targets) == 1 and _swapped(s, targets[0], node):
         return
+    if len(targets) == 1 and (appending := _as_appending(s, targets[0], node)):
+        update(s, appending)
+        return
     if isinstance(targets[0], ast.Tuple | ast.List) and len(targets) == 1 and loops.is_lazy(s, node):
         value = consumers.iterable(s, node)
     else:
@@ -90,6 +95,28 @@ def assign(s: Scope, targets: list[ast.expr], node: ast.expr) -> None:
     value = s.hold(value, variables=True)
     for target in targets:
         store(s, target, value)
+
+
+def _as_appending(s: Scope, target: ast.expr, node: ast.expr) -> ast.AugAssign | None:
+    """Rewrites `text = text + a + b` as `text += a + b`, if the text grows."""
+    variable = s.frame.variables.get(target.id) if isinstance(target, ast.Name) else None
+    if (
+        not isinstance(target, ast.Name | ast.Attribute)
+        or (variable.type if variable else wanted(s, target)) != t.STRING
+    ):
+        return None
+    parts: list[ast.expr] = []
+    while isinstance(node, ast.BinOp) and isinstance(node.op, ast.Add):
+        parts.insert(0, node.right)
+        node = node.left
+    if (
+        not parts
+        or ast.unparse(node) != ast.unparse(target)
+        or any(isinstance(it, ast.Call) for it in ast.walk(target))
+    ):
+        return None
+    rest = functools.reduce(lambda a, b: ast.copy_location(ast.BinOp(a, ast.Add(), b), b), parts)
+    return ast.AugAssign(target, ast.Add(), rest)
 
 
 def _is_selection(s: Scope, node: ast.expr, target: ast.expr) -> bool:
@@ -195,7 +222,7 @@ def _attribute(s: Scope, name: str) -> _Target:
     if not (value := s.attribute(name)):
         raise Unsupported(f"cannot assign to `self.{name}`: declare a new attribute as `{name}: int` in the class")
     root = s.roots[f"state.{t.identifier(name)}"]
-    return _Target([], lambda: value, partial(objects.store, s, Place(root)))
+    return _Target([], lambda: value, partial(objects.store, s, Place(root)), Place(root))
 
 
 def _field(s: Scope, record: Value, name: str) -> _Target:
@@ -212,12 +239,14 @@ def _field(s: Scope, record: Value, name: str) -> _Target:
     record = objects.named(s, record)
     assert record.place
     value = items_of(s, record)[list(dict(of.fields)).index(name)]
-    return _Target([record], lambda: value, partial(objects.store, s, record.place.then(Step(name))))
+    place = record.place.then(Step(name))
+    return _Target([record], lambda: value, partial(objects.store, s, place), place)
 
 
 def update(s: Scope, node: ast.AugAssign) -> None:
     if isinstance(name := node.target, ast.Name):
-        target = _Target([], partial(s.read, name.id), partial(s.assign, name.id))
+        place = Place(variable) if isinstance(variable := s.frame.variables.get(name.id), Root) else None
+        target = _Target([], partial(s.read, name.id), partial(s.assign, name.id), place)
     else:
         assert not isinstance(node.target, ast.Name)
         target = _target(s, node.target)
@@ -226,6 +255,9 @@ def update(s: Scope, node: ast.AugAssign) -> None:
     if not of.is_container or of.python in (tuple, frozenset):
         mark = len(s.writes)
         right = s.then(earlier, partial(s.expr, node.value))
+        if target.place and target.place.type == t.STRING and isinstance(node.op, ast.Add) and not s.writes[mark:]:
+            objects.append_text(s, target.place, texts.variable(s, right))
+            return
         for each in target.held[:1]:
             # CPython would count a negative index from the new end.
             if each.place and isinstance(each.type, t.Vector):

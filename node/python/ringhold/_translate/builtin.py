@@ -327,7 +327,7 @@ def _dict(cls: type, s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if cls is not collections.Counter:
         return consumers.collect(s, given, cls, want)
     counted = sequences.type_of(given := given if isinstance(given.type, t.Set) else sequences.indexable(s, given))
-    counts = objects.held(s, empty(s, t.Dict(t.INT, max(counted.size, s.module.capacity), counted.item, cls)))
+    counts = objects.held(s, empty(s, t.Dict(t.INT, max(counted.size, 1), counted.item, cls)))
     s.library("count_items", counts, given, constant(s, 1))
     return counts
 
@@ -337,7 +337,6 @@ def _defaultdict(s: Scope, node: ast.Call, want: t.Type | None) -> Value:
     if factory in (list, set, dict, collections.Counter):
         with s.aside():
             item = consumers.empty_collection(s, factory, None).type
-        item = replace(sequences.type_of(Value("", item)), size=16)
     elif factory in (int, float, str, bool, decimal.Decimal):
         item = hints.read(factory)
     else:

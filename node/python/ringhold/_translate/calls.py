@@ -14,7 +14,7 @@ from collections.abc import Hashable
 from functools import partial
 from typing import Any
 
-from .._schema import capacities, hints
+from .._schema import hints
 from .._schema import types as t
 from .._schema.classes import Signature, own_classes, read_parameters, read_signature
 from .._schema.source import Consequence, Unsupported
@@ -154,7 +154,7 @@ def _fixed_signature(s: Scope, function: Any, owner: type | None) -> Signature |
     ):
         return None
     for of in (*dict(signature.parameters).values(), signature.result):
-        if of == t.HOLE or any(capacities.defaults_in(of)) or (s.is_object(of) and not _is_plain_container(s, of)):
+        if of == t.HOLE or t.lacks_size(of) or (s.is_object(of) and not _is_plain_container(s, of)):
             return None
     return signature
 

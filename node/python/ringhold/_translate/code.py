@@ -226,6 +226,8 @@ class Code:
         """By their names in Rust."""
         self.scoped: list[list[Root]] = [[]]
         """The variables that end with each of the open statements, turns of loops and inlined calls."""
+        self.references: list[Root] = []
+        """Those that can still be read."""
         self.debts: dict[str, Location] = {}
         self.catchers: list[Catcher] = []
         """The clauses around the current statement. The first match counts."""
@@ -431,6 +433,14 @@ class Code:
         self.module.spend(len(self.flow.writes) / _COPIES_PER_STEP)
         self.flow = replace(self.flow, writes=self.flow.writes | {len(self.writes)})
         self.writes.append(write)
+        if moved := [each for each in self.references if each.referent and write.displaces(each.referent.path)]:
+            self.give_up(moved)
+            raise Consequence
+
+    def give_up(self, references: list[Root]) -> None:
+        """Makes references variables in the next pass."""
+        for each in references:
+            self.module.learn((each.key, "copied"), each.type)
 
     def facts(self, what: Is, variable: Root | None = None) -> list[Fact]:
         self.module.spend(len(self.flow.facts) / _COPIES_PER_STEP)

@@ -178,6 +178,8 @@ def _all(c: Scope, conditions: list[Value]) -> Value:
 def _equal_texts(c: Scope, a: Value, b: Value) -> Value:
     if UNKNOWN not in (a.constant, b.constant):
         return constant(c, a.constant == b.constant)
+    if a.type.grows or b.type.grows:
+        return texts.order(c, "==", a, b)
     of = common_type([a, b])
     return c.pure(operation("{} == {}", t.BOOL, c.typed(convert(c, a, of)), convert(c, b, of)))
 

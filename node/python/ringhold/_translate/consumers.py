@@ -17,11 +17,11 @@ from .inference import widened
 from .loops import Order, Turn, each
 from .places import Is, Root, Source, is_within
 from .scope import Scope
-from .values import add, assign, constant, convert, filler, local, number, present, variable_type
+from .values import add, assign, constant, convert, filler, number, present, variable_type
 
 Key = Callable[[Value], Value]
-# Nested loops rarely fill all their collections.
-_NESTED_SHARE_MAX = 4
+# Nested loops rarely fill all their collections, so a result that could have more items grows instead.
+_NESTED_ITEMS_MAX = 256
 
 
 def _require_order(turn: Turn, most: Order) -> None:
@@ -61,7 +61,7 @@ def collect(
         code = s.typed(convert(s, item, of.item)).code
         if isinstance(of, t.List):
             if not _has_fixed_length(turn) or turn.sources[0].count.constant != of.size:
-                of = t.Vector(of.item, of.size, full=f"ValueError: the list must have {of.size} items")
+                of = t.Vector(of.item, of.size)
         if isinstance(of, t.List):
             s.emit(f"{name}[{turn.position()}] = {code};")
         else:
@@ -79,13 +79,11 @@ def _has_fixed_length(turn: Turn) -> bool:
 def _made(s: Scope, cls: type, turn: Turn, parts: list[t.Type]) -> t.Container:
     if cls is list and _has_fixed_length(turn):
         return t.List(parts[0], turn.sources[0].count.constant)
-    of: t.Container = t.Vector(parts[0], 0, cls)
-    if issubclass(cls, dict):
-        of = t.Dict(parts[1], 0, parts[0], cls)
-    elif cls in (set, frozenset):
-        of = t.Set(parts[0], 0, cls)
     sizes = [max(over.size, 1) for over in turn.sources]
-    return replace(local(s, of), size=min(math.prod(sizes), _NESTED_SHARE_MAX * max(*sizes, s.module.capacity)))
+    size = t.capacity_for(math.prod(sizes), min(max(*sizes, _NESTED_ITEMS_MAX), t.SIZE_MAX))
+    if issubclass(cls, dict):
+        return t.Dict(parts[1], size, parts[0], cls)
+    return t.Set(parts[0], size, cls) if cls in (set, frozenset) else t.Vector(parts[0], size, cls)
 
 
 def iterable(s: Scope, node: ast.expr, *, order: Order = Order.DEFINED) -> Value:
@@ -225,11 +223,12 @@ def sort(s: Scope, container: Value, key: Key | None, reverse: Value) -> Value:
     of = sequences.type_of(container)
     if of.item == t.HOLE:
         return NOTHING
-    if isinstance(of, t.List) and not key and reverse.constant is not UNKNOWN:
+    if (isinstance(of, t.List) or of.grows) and not key and reverse.constant is not UNKNOWN:
         if widened(of.item) in (t.INT, t.U64, t.FLOAT, t.BOOL, t.TIME, t.DELTA):
             objects.move(s, container, lambda array: _sort_array(s, array, of.item, reverse.constant))
             return NOTHING
-    keys, order = s.temporary(), s.let(f"[0; {of.size}]", t.List(t.Int("u32"), of.size), mutable=True).code
+    keys, positions = s.temporary(), _scratch(t.Int("u32"), of)
+    order, spare = (s.let(filler(s, positions).code, positions, mutable=True).code for _ in range(2))
     with s.aside() as lines, loops.looping(s, loops.of_value(s, container)) as (position, item):
         at = position()
         mark = len(s.reads)
@@ -237,10 +236,12 @@ def sort(s: Scope, container: Value, key: Key | None, reverse: Value) -> Value:
         if _is_read(s, container, s.reads[mark:]):
             raise Unsupported("CPython empties a list while it sorts it, so the key cannot read it: write `sorted(…)`")
         compare.refuse_nan(s, measure)
-        s.emit(f"{keys}[{at}] = {measure.code};")
-        _insert_position(s, keys, order, at, measure, reverse)
-    s.emit(f"let mut {keys}: [{measure.type.rust}; {of.size}] = [{filler(s, measure.type).code}; {of.size}];")
+        for array, value in ((keys, measure.code), (order, f"{at} as u32"), (spare, "0")):
+            s.emit(f"{array}.push({value});" if of.grows else f"{array}[{at}] = {value};")
+    measures = _scratch(measure.type, of)
+    s.emit(f"let mut {keys}: {measures.rust} = {filler(s, measures).code};")
     s.lines += lines
+    _merge(s, sequences.length(s, container), temporary(keys, measures), (order, spare), reverse)
     before = s.let(container.code, of)
 
     def rearrange(_: str) -> None:
@@ -256,25 +257,36 @@ def _is_read(s: Scope, container: Value, reads: list[str]) -> bool:
     assert container.place
     paths = [container.place.path, *(place.path for _, place in s.resolved(container.place))]
     aliases = [it.variable for it in s.facts(Is.LINKED) if any(is_within(path, it.source.path) for path in paths)]
+    aliases += [
+        it.code for it in s.references if it.referent and any(is_within(path, it.referent.path) for path in paths)
+    ]
     return any(root in reads for root in (*(path[0] for path in paths), *aliases))
 
 
-def _insert_position(s: Scope, keys: str, order: str, at: str, measure: Value, reverse: Value) -> None:
-    """Inserts a position into the sorted ones, with a binary search for its key."""
-    low, high = (s.let(each, t.INT, mutable=True).code for each in ("0", at))
-    with s.block(f"while {low} < {high}"):
-        middle = s.let(f"({low} + {high}) / 2", t.INT).code
-        other = s.let(f"{keys}[{order}[{middle}]]", measure.type)
-        pair = [other, measure] if reverse.constant is True else [measure, other]
-        if reverse.constant is UNKNOWN:
-            pair = [
-                s.let(f"if {reverse.atom} {{ {b.code} }} else {{ {a.code} }}", a.type) for a, b in (pair, pair[::-1])
-            ]
-        is_before = compare.order(s, "<", *pair)
-        s.emit(f"if {is_before.atom} {{ {high} = {middle}; }} else {{ {low} = {middle} + 1; }}")
-    to = s.temporary()
-    s.emit(f"for {to} in ({low}..{at}).rev() {{ {order}[{to} + 1] = {order}[{to}]; }}")
-    s.emit(f"{order}[{low}] = {at} as u32;")
+def _scratch(item: t.Type, like: t.Container) -> t.Container:
+    return t.Vector(item, t.GROWS) if like.grows else t.List(item, like.size)
+
+
+def _merge(s: Scope, length: Value, keys: Value, positions: tuple[str, str], reverse: Value) -> None:
+    """Sorts the first `positions` by their keys, by merging runs of doubling width into the second."""
+    (order, spare), count = positions, s.let(length.code, t.INT).code
+    width, left, right, middle, end = (s.let(each, t.INT, mutable=True).code for each in "10000")
+    with s.block(f"while {width} < {count}"):
+        s.emit(f"{end} = 0;")
+        with s.block(f"for {(to := s.temporary())} in 0i64..{count}"):
+            bounds = f"{middle} = ({to} + {width}).min({count}); {end} = ({middle} + {width}).min({count});"
+            s.emit(f"if {to} == {end} {{ {bounds} {left} = {to}; {right} = {middle}; }}")
+            takes_right = s.let(f"{left} == {middle}", t.BOOL, mutable=True).code
+            with s.block(f"if !{takes_right} && {right} < {end}"):
+                pair = [left, right] if reverse.constant is True else [right, left]
+                if reverse.constant is UNKNOWN:
+                    pair = [f"if {reverse.atom} {{ {b} }} else {{ {a} }}" for a, b in (pair, pair[::-1])]
+                a, b = (s.let(f"{keys.code}[{order}[{at}]]", sequences.type_of(keys).item) for at in pair)
+                s.emit(f"{takes_right} = {compare.order(s, '<', a, b).code};")
+            taken = f"if {takes_right} {{ {right} += 1; {right} - 1 }} else {{ {left} += 1; {left} - 1 }}"
+            s.emit(f"{spare}[{to}] = {order}[{s.let(taken, t.INT).code}];")
+        s.emit(f"for {to} in 0i64..{count} {{ {order}[{to}] = {spare}[{to}]; }}")
+        s.emit(f"{width} *= 2;")
 
 
 def _sort_array(s: Scope, array: str, item: t.Type, is_reversed: bool) -> None:
@@ -293,12 +305,11 @@ def _sort_array(s: Scope, array: str, item: t.Type, is_reversed: bool) -> None:
 
 def empty_collection(s: Scope, cls: type, want: t.Type | None, item: t.Type = t.HOLE) -> Value:
     """Translates a call such as `set()`. The parts that `want` does not give are inferred later."""
-    of: t.Container = t.Vector(item, 0, cls)
+    of: t.Container = t.Vector(item, t.GROWS, cls)
     if issubclass(cls, dict):
-        of = t.Dict(t.INT if cls is collections.Counter else item, 0, t.HOLE, cls)
+        of = t.Dict(t.INT if cls is collections.Counter else item, t.GROWS, t.HOLE, cls)
     elif cls in (set, frozenset):
-        of = t.Set(item, 0, cls)
-    of = local(s, of)
+        of = t.Set(item, t.GROWS, cls)
     for member in want.members if want else ():
         if type(member) is type(of) and isinstance(member, t.Dict | t.Set | t.Vector):
             of = replace(member, cls=cls)

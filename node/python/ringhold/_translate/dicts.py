@@ -1,8 +1,9 @@
-"""The entries and methods of dicts and sets. A constant one is made of tables, and any other is a `Map` or `Set`."""
+"""The entries and methods of dicts and sets. A constant one is made of tables, and any other is a collection."""
 
 from __future__ import annotations
 
 import collections
+import dataclasses
 from dataclasses import replace
 
 from .._schema import types as t
@@ -21,7 +22,6 @@ from .values import (
     convert,
     filler,
     joined_text,
-    local,
     present,
     variable_type,
 )
@@ -65,26 +65,47 @@ def check_hashable(key: Value) -> None:
 
 
 def position(c: Scope, container: Value, key: Value) -> str:
-    """Returns a variable with the position of a key, or -1. Unlike a `Map`, it takes a key of any size."""
+    """Returns a variable with the position of a key, or -1. Unlike Rust, it takes a key of any size."""
     of, is_constant = _type(container).key, container.constant is not UNKNOWN
     check_hashable(key)
     if of == t.HOLE:
         return c.let("-1", t.INT).code
     if any(member.python is float for member in key.type.members) and not is_constant:
         raise Mismatch("a key of a dict cannot be a float: write `int(…)`")
-    has_operator = of in (t.BOOL, t.TIME, t.DATE, t.DELTA) or isinstance(of, t.Int | t.Text | t.Enum)
-    if not is_constant and has_operator and (of == key.type or of.python is key.type.python is str):
-        fits = constant(c, True)
-        if isinstance(of, t.Text) and (key.type != of or key.constant is not UNKNOWN):
+    if not is_constant and of.python is key.type.python is str:
+        assert isinstance(of, t.Text)
+        if key.type != of and not of.grows:
             key, fits = joined_text(c, [key], of)
-        keys = "iter" if isinstance(container.type, t.Set) else "keys"
-        found = f"{container.atom}.{keys}().position(|item| *item == {c.typed(key).code})"
-        return c.let(f"match {found} {{ Some(item) if {fits.code} => item as i64, _ => -1 }}", t.INT).code
+            return _found(c, container, key, f" if {fits.code}")
+    if not is_constant and _takes_all(of, key.type):
+        return _found(c, container, convert(c, key, of))
     key, found, at = c.hold(key), c.let("-1", t.INT, mutable=True).code, c.temporary()
     with c.block(f"for {at} in 0i64..{length(c, container).atom}"):
         is_equal = compare.equal(c, entry(c, container, "keys", at), key)
         c.emit(f"if {is_equal.atom} {{ {found} = {at}; break; }}")
     return found
+
+
+def _found(c: Scope, container: Value, key: Value, guard: str = "") -> str:
+    found = f"{container.atom}.position(&{c.typed(key).code})"
+    return c.let(f"match {found} {{ Some(item){guard} => item as i64, _ => -1 }}", t.INT).code
+
+
+def _takes_all(of: t.Type, given: t.Type) -> bool:
+    """Returns whether each value of `given` converts to a key, and is equal in Rust to the same keys as in Python."""
+    match of, given:
+        case t.Text(), t.Text():
+            return given.size <= of.size
+        case t.Int(), t.Int():
+            return given.range.start in of.range and given.range.stop - 1 in of.range
+        case t.Tuple(), t.Tuple():
+            return len(of.items) == len(given.items) and all(map(_takes_all, of.items, given.items))
+        case t.Option(held), _:
+            return all(member == t.NONE or _takes_all(held, member) for member in given.members)
+        case t.Record(cls), _:
+            fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
+            return of == given and all(it.compare for it in fields) and all(map(_takes_all, of.parts, of.parts))
+    return of == given
 
 
 def contains(c: Scope, container: Value, key: Value) -> Value:
@@ -109,7 +130,7 @@ def _changeable(c: Scope, container: Value, key: Value, item: t.Type) -> Value:
     parts = [variable_type(inner(key.type)) if key.type != t.NONE else t.HOLE, item]
     wanted = of.with_parts(parts)
     assert isinstance(wanted, t.Container)
-    objects.widen(c, container.place, local(c, wanted) if not container.place.steps else wanted)
+    objects.widen(c, container.place, replace(wanted, size=t.GROWS))
     return container
 
 

@@ -42,7 +42,6 @@ from .values import (
     convert,
     integer,
     items_of,
-    local,
     make_collection,
     make_entries,
     make_list,
@@ -133,7 +132,7 @@ def expression(s: Scope, node: ast.expr, want: t.Type | None) -> Value:
             values = s.operands(items)
             if all(each.constant is not UNKNOWN for each in values):
                 return replace(constant(s, {each.constant for each in values}), sources=())
-            return make_collection(s, local(s, t.Set(variable_type(common_type(values)), 0)), values)
+            return make_collection(s, t.Set(variable_type(common_type(values)), len(values)), values)
         case ast.ListComp() | ast.SetComp() | ast.DictComp():
             return consumers.collect(s, node, _COMPREHENSIONS[type(node)], want)
         case ast.Dict(keys=keys, values=items):
@@ -228,7 +227,7 @@ def _dict(s: Scope, keys: list[ast.expr | None], items: list[ast.expr], want: t.
         if not has_names:
             raise
         return make_entries(s, names, values[1::2])
-    return make_collection(s, s.module.declare(local(s, t.Dict(item, 0, key))), values[1::2], values[::2])
+    return make_collection(s, s.module.declare(t.Dict(item, len(keys) or t.GROWS, key)), values[1::2], values[::2])
 
 
 def condition(s: Scope, node: ast.expr) -> Value:
@@ -321,8 +320,8 @@ def _repeated(s: Scope, item: ast.expr, count: ast.expr, want: t.Type | None) ->
         raise Unsupported("the items would be one shared object: write `[[0] * N for _ in range(M)]`")
     if type(size.constant) is not int or size.constant < 1:
         return s.library("repeat", make_list(s, [value], item_type), integer(s, size))
-    if size.constant > hints.ITEMS_MAX:
-        raise Unsupported(f"this list is too long: write a number up to {hints.ITEMS_MAX:,}")
+    if size.constant > t.SIZE_MAX:
+        raise Unsupported(f"this list is too long: write a number up to {t.SIZE_MAX:,}")
     of = t.List(item_type or variable_type(value.type), size.constant)
     return postfix("[{.code}; {}]", of, convert(s, value, of.item), of.size)
 

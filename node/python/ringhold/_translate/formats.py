@@ -169,9 +169,7 @@ def _plain(c: Scope, value: Value, conversion: str) -> Value:
 
 
 def _quoted(c: Scope, text: Value) -> Value:
-    padded = f"{c.typed(text).code}.padded_bytes()"
-    is_plain = "*byte == 0 || (*byte >= 32 && *byte < 127 && *byte != 39 && *byte != 92)"
-    c.check(f"{padded}.iter().all(|byte| {is_plain})", "ValueError: `repr` would have to escape this text")
+    c.check(texts.is_printable(c, text).code, "ValueError: `repr` would have to escape this text")
     return texts.joined(c, [constant(c, "'"), text, constant(c, "'")])
 
 

@@ -13,6 +13,8 @@ from calendar import IllegalMonthError
 from statistics import StatisticsError
 from typing import Annotated
 
+from .._declare import AtMost
+
 # The translator implements these itself: see `calls`.
 
 
@@ -372,7 +374,7 @@ def count(text, part):
 
 def replace(text, old, new, most=-1):
     limit(old != "", "ValueError: the text to replace is empty")
-    made: Annotated[str, 1024] = ""
+    made: str = ""
     start, found = 0, 0
     while found != most and find_bytes(text, old, start) >= 0:
         at = find_bytes(text, old, start)
@@ -400,7 +402,7 @@ def strip_characters(text, characters, left, right):
 
 
 def repeat_text(text, count):
-    made: Annotated[str, 256] = ""
+    made: str = ""
     for _ in range(count if text else 0):
         made += text
     return made
@@ -541,7 +543,7 @@ def hypot(x, y):
 
 def _exact_parts(numbers):
     """Returns floats that do not overlap, in ascending order of size, whose exact sum is that of the numbers."""
-    parts: list[float] = []
+    parts: Annotated[list[float], AtMost(64)] = []
     for number in numbers:
         rest, kept = real(number), 0
         for at in range(len(parts)):

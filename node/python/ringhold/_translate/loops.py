@@ -43,7 +43,7 @@ class Source:
     item: Callable[[Value], Value]
     """Returns the item at a position."""
     size: int
-    """The most items that it can have, or a default capacity."""
+    """The most items that it can have, or `GROWS`."""
     containers: tuple[Value, ...] = ()
     is_reversible: bool = False
     checks: tuple[Callable[[], None], ...] = ()
@@ -201,7 +201,8 @@ def of_value(s: Scope, value: Value) -> Source:
         return _of_dict(s, dicts.named(s, value), "keys")
     if isinstance(of := value.type, t.Text):
         text = s.let(value.code, of)
-        return Source(texts.length(s, text), lambda at: texts.character(s, text, at.atom), of.size, is_reversible=True)
+        character = texts.characters(s, text)
+        return Source(texts.length(s, text), lambda at: character(at.atom), of.size, is_reversible=True)
     if value.items and all(each.place and each.place.root.kind == Kind.ATTRIBUTE for each in value.items):
         if not any(each.place and each.place.steps for each in value.items):
             items = value.items
@@ -243,7 +244,7 @@ def _range(s: Scope, bounds: list[Value]) -> Source:
         scale = "" if step.constant == 1 else " * {2}"
         return operation(offset + "{1}" + scale, t.INT, start, at, step) if offset or scale else at
 
-    size = s.module.capacity if count.constant is UNKNOWN else count.constant
+    size = t.GROWS if count.constant is UNKNOWN else count.constant
     return Source(count, item, size, is_reversible=True)
 
 

@@ -9,6 +9,9 @@ object has exactly one place. A variable holds a copy, and is in one of these co
 - It is *loose*: the place is unknown, as for the items of `sorted(self.jobs)`. It cannot be changed, and cannot be read
   once its original may have changed.
 
+Copying a collection takes time, so a variable that is assigned once is first tried as a *reference*, which only names
+the place. If the object may leave that place, or a statement is refused, the next pass makes it a variable.
+
 Storing an object that has a place creates a debt, which the handler must settle by removing it from there.
 """
 
@@ -56,7 +59,8 @@ def named(c: Code, value: Value) -> Value:
     with c.aside() as lines:
         code = convert(c, replace(value, sources=()), of).code
     c.lines += lines
-    code = c.let(code, of).code if lines or not isinstance(of, t.List) else c.module.constant(code, of)
+    is_table = isinstance(of, t.List) and not lines and not of.has_growing_parts
+    code = c.module.constant(code, of) if is_table else c.let(code, of).code
     return unchanging(temporary(code, of))
 
 
@@ -111,7 +115,7 @@ def widen(c: Code, place: Place, wanted: t.Type) -> None:
 
     def rebuilt(of: t.Type, steps: tuple[Step, ...]) -> t.Type:
         if not steps:
-            return grown(of, wanted, c.module.capacity if of is root.type else 0)
+            return grown(of, wanted)
         if isinstance(of, t.Option):
             return t.Option(rebuilt(of.inner, steps))
         parts = list(of.parts)
@@ -227,10 +231,7 @@ def store(c: Code, place: Place, value: Value, *, is_selection: bool = False) ->
         code = c.typed(stored).code if place.is_borrowed else stored.code
     c.emit(f"{place.code(is_mutable=True)} = {code};")
     targets, sources = c.resolved(place), c.sources(value)
-    if place.steps:
-        _propagate(c, place.parent, place.steps[-1:], Effect.REPLACES)
-    else:
-        c.wrote(Write(place.path, Effect.REPLACES))
+    _replaced(c, place)
     if not c.is_object(place.type):
         return
     if is_selection:
@@ -242,6 +243,21 @@ def store(c: Code, place: Place, value: Value, *, is_selection: bool = False) ->
     if own and place.root.kind == Kind.ATTRIBUTE:
         value = Value("", value.type, sources=tuple(each for each in sources if not (each in own and each.is_known)))
     keep(c, place, value)
+
+
+def append_text(c: Code, place: Place, text: Value) -> None:
+    """Like `store` of a concatenation, but the `String` at the place keeps its spare room."""
+    if place.steps:
+        _check_changeable(c, place.parent)
+    c.emit(f"{place.code(is_mutable=True)}.push_str({text.code});")
+    _replaced(c, place)
+
+
+def _replaced(c: Code, place: Place) -> None:
+    if place.steps:
+        _propagate(c, place.parent, place.steps[-1:], Effect.REPLACES)
+    else:
+        c.wrote(Write(place.path, Effect.REPLACES))
 
 
 def _linkable(c: Code, value: Value) -> Root | None:

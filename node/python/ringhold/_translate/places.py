@@ -40,6 +40,8 @@ class Root:
     assigned_at: int = 0
     is_target: bool = False
     """Whether another variable is linked to it."""
+    referent: Place | None = None
+    """For a reference, the place that it stands for. It has no variable in Rust."""
 
 
 class Step(NamedTuple):

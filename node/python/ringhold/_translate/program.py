@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from types import FunctionType
-from typing import NamedTuple, TypeGuard, TypeVar
+from typing import NamedTuple, TypeVar
 
 from .._clocks import comparing_member
 from .._conform import conformed
@@ -219,9 +219,6 @@ class Module:
         self.cls, self.actor = cls, describe(cls, program.problems)
         is_taken = self.actor.name in _TAKEN_MODULES or re.fullmatch(r"[iuf]\d+", self.actor.name)
         self.name = f"{self.actor.name}_actor" if is_taken else self.actor.name
-        sizes = [part.size for _, of in self.actor.state for part in of.walk() if _is_growing(part)]
-        self.capacity = max([capacities.ENTRIES, *sizes])
-        """The default size of a collection in a variable."""
         self.attributes = frozenset(attribute_code(name) for name, _ in self.actor.state)
         """The Rust names of the attributes."""
         self.learned: dict[Hashable, t.Type] = {}
@@ -237,7 +234,7 @@ class Module:
 
     def _begin_pass(self) -> None:
         results = {
-            name: capacities.fitted([capacities.as_defaults(of)], self.actor.key)[0]
+            name: capacities.fitted(of, self.actor.key)
             for name, message in self._described.messages.items()
             if (of := self.learned.get((message.signature.function, "result")))
         }
@@ -468,10 +465,6 @@ def _check_default(name: str, of: t.Type, default: object) -> None:
             raise OverflowError(f"a `float` cannot hold {default} exactly")
     except (OverflowError, TypeError, ValueError) as error:
         raise Unsupported(f"invalid default of `{name}`: {error}") from None
-
-
-def _is_growing(of: t.Type) -> TypeGuard[t.Container]:
-    return isinstance(of, t.Container) and not isinstance(of, t.List)
 
 
 def _printable(text: str) -> str:

@@ -8,6 +8,7 @@ import re
 import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
 
 from .._schema import types as t
 from .._schema.source import Unsupported
@@ -15,12 +16,23 @@ from . import regex_programs, texts
 from .arguments import bind
 from .code import UNKNOWN, Mismatch, Value, operation
 from .scope import Scope
-from .values import add, constant, convert, empty, items_of, local, make_entries, make_record, make_tuple, variable_type
+from .values import (
+    add,
+    append_text,
+    constant,
+    convert,
+    empty,
+    items_of,
+    make_entries,
+    make_record,
+    make_tuple,
+    variable_type,
+)
 
 FUNCTIONS = ("search", "match", "fullmatch", "findall", "split", "sub")
 _SPANS = t.List(t.Int("i32"), 2 * (regex_programs.GROUPS_MAX + 1))
+# The tables for a longer text would not fit on the stack, so it is searched as one that grows.
 _TEXT_BYTES_MAX = 4096
-_REPLACED_BYTES_MAX = 1024
 
 
 @dataclass(frozen=True)
@@ -61,7 +73,7 @@ def _apply(s: Scope, name: str, pattern: re.Pattern[str], nodes: dict[str, ast.e
     given = dict(zip(nodes, s.operands(list(nodes.values())), strict=True))
     text = texts.variable(s, given["string"])
     if texts.capacity(text) > _TEXT_BYTES_MAX:
-        raise Unsupported(f"a pattern searches up to {_TEXT_BYTES_MAX:,} bytes: declare shorter text")
+        text = s.typed(convert(s, text, t.STRING))
     if name == "sub":
         return _substituted(s, pattern, text, given["repl"].constant)
     if name in ("findall", "split"):
@@ -132,7 +144,7 @@ def _each_match(s: Scope, pattern: re.Pattern[str], text: Value) -> Iterator[tup
 
 def _found(s: Scope, pattern: re.Pattern[str], text: Value) -> Value:
     item = variable_type(t.Tuple((text.type,) * pattern.groups)) if pattern.groups > 1 else text.type
-    made = empty(s, of := local(s, t.Vector(item, 0)))
+    made = empty(s, of := t.Vector(item, t.GROWS))
     with _each_match(s, pattern, text) as (spans, _):
         groups = [_group(s, text, spans, at) for at in range(1, pattern.groups + 1) or [0]]
         add(s, made.code, of, convert(s, make_tuple(groups) if groups[1:] else groups[0], item).code)
@@ -142,7 +154,7 @@ def _found(s: Scope, pattern: re.Pattern[str], text: Value) -> Value:
 def _split(s: Scope, pattern: re.Pattern[str], text: Value) -> Value:
     if pattern.groups:
         raise Unsupported("`split` cannot keep groups: write `(?:…)`, or use `findall`")
-    made = empty(s, of := local(s, t.Vector(text.type, 0)))
+    made = empty(s, of := t.Vector(text.type, t.GROWS))
     with _each_match(s, pattern, text) as (spans, end):
         add(s, made.code, of, _between(s, text, end, f"{spans}[0]").code)
     add(s, made.code, of, _between(s, text, end, f"{text.code}.len()").code)
@@ -157,12 +169,8 @@ def _substituted(s: Scope, pattern: re.Pattern[str], text: Value, template: obje
         raise Unsupported("a replacement has only the escapes `\\1` and `\\g<name>`: write the character itself")
     references = (digit or name for digit, name in zip(pieces[1::3], pieces[2::3], strict=True))
     numbers = [_number(pattern, int(each) if each.isdecimal() else each) for each in references]
-    of = t.Text(max(_REPLACED_BYTES_MAX, texts.capacity(text))) if template else t.Text(texts.capacity(text))
-    made = s.let('""', of, mutable=True)
-
-    def append(part: Value) -> None:
-        s.check(f"{made.code}.push_str({s.typed(part).code})", of.overflow)
-
+    made = s.let('""', t.STRING if template else text.type, mutable=True)
+    append = partial(append_text, s, made)
     with _each_match(s, pattern, text) as (spans, end):
         append(_between(s, text, end, f"{spans}[0]"))
         append(constant(s, pieces[0]))

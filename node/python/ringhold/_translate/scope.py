@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import abc
 import ast
+import collections
 import contextlib
 import inspect
 from collections.abc import Hashable, Iterator, Mapping, Sequence
@@ -19,7 +20,7 @@ from .._schema.trees import tree_of
 from . import library, objects, sequences
 from .code import UNKNOWN, Code, Target, Value, at_place, loaded, operation, postfix
 from .inference import grown
-from .places import Kind, Place, Root, attribute_code
+from .places import ITEM, Kind, Place, Root, attribute_code
 from .values import as_tuple, assign, constant, items_of, present, storable, variable_type
 
 if TYPE_CHECKING:
@@ -78,7 +79,8 @@ class Frame:
     def __post_init__(self) -> None:
         self.tree = self.inner or tree_of(self.function)
         self.outer: Mapping[str, Any] = visible_names(self.function)
-        self.locals = set(stored_names(self.tree))
+        self.stores = collections.Counter(stored_names(self.tree))
+        self.locals = set(self.stores)
 
     def own_variables(self) -> dict[str, Root | Value]:
         """Returns the variables without those of the open comprehensions, which a nested function does not see."""
@@ -238,9 +240,10 @@ class Scope(Code, abc.ABC):
         return found if isinstance(found, Value) else self.value_of(found)
 
     def value_of(self, variable: Root) -> Value:
-        objects.check_readable(self, variable)
+        place = variable.referent or Place(variable)
+        objects.check_readable(self, place.root)
         self.reads.append(variable.code)
-        return (at_place if self.is_object(variable.type) else loaded)(Place(variable), variable.type)
+        return (at_place if self.is_object(variable.type) else loaded)(place, variable.type)
 
     def declare(self, name: str, of: t.Type, *, is_inferred: bool, where: Hashable = None) -> Root:
         """Declares a variable. `where` tells apart the variables of loops that have the same name."""
@@ -259,19 +262,41 @@ class Scope(Code, abc.ABC):
 
     def inferred(self, key: Hashable, of: t.Type) -> t.Type:
         learned = self.module.learned.get(key)
-        return self.module.declare(grown(learned, of, self.module.capacity) if learned else of)
+        return self.module.declare(grown(learned, of) if learned else of)
 
     def assign(self, name: str, value: Value, where: Hashable = None) -> None:
         if isinstance(variable := self.frame.variables.get(name), Value):
             raise Unsupported(f"`{name}` refers to a container that belongs elsewhere: choose another name")
-        variable = variable or self.declare(name, variable_type(value.type), is_inferred=True, where=where)
-        self.put(variable, value)
+        if variable and not variable.referent:
+            self.put(variable, value)
+        elif not self.refer(name, value, where, assignments=1):
+            self.put(self.declare(name, variable_type(value.type), is_inferred=True, where=where), value)
+
+    def refer(self, name: str, value: Value, where: Hashable = None, *, assignments: int) -> bool:
+        """Declares a reference if it can, and the function has no more assignments to the name."""
+        place, key = value.place, (self.frame.key, name, where)
+        if not place or (key, "copied") in self.module.learned or name == self.frame.self_name:
+            return False
+        if place.root.kind == Kind.CONSTANT or any(place.root in scope for scope in self.scoped):
+            return False
+        if self.frame.stores[name] > assignments or not any(part.is_container for part in value.type.walk()):
+            return False
+        steps = tuple(step._replace(at=self.counter()) if step.name == ITEM else step for step in place.steps)
+        reference = Root(
+            f"`{name}`", self.name(name), value.type, Kind.VARIABLE, key, referent=Place(place.root, steps)
+        )
+        for own, given in zip(Place(place.root, steps).indexes, place.indexes, strict=True):
+            self.emit(f"{own} = {given};")
+        self.frame.variables[name] = self.roots[reference.code] = reference
+        self.references.append(reference)
+        self.mark_assigned(reference)
+        return True
 
     def put(self, variable: Root, value: Value) -> None:
         if variable.kind == Kind.BORROWED:
             self.take_parameter(variable, is_changed=True)
         self.mark_assigned(variable)
-        if variable.key and (of := grown(variable.type, value.type, self.module.capacity)) != variable.type:
+        if variable.key and (of := grown(variable.type, value.type)) != variable.type:
             self.module.learn(variable.key, of)
             raise Consequence
         try:
@@ -308,7 +333,8 @@ class Scope(Code, abc.ABC):
         finally:
             frame.hidden.pop()
             for name, variable in hidden.items():
-                variables.pop(name, None)
+                ended = variables.pop(name, None)
+                self.references = [each for each in self.references if each is not ended]
                 if variable:
                     variables[name] = variable
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import inference, objects
-from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, exception_cause, loaded, operation
+from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, exception_cause, loaded, operation, temporary
 from .places import ITEM, Place, Step, inside
 from .values import (
     add,
@@ -20,7 +20,6 @@ from .values import (
     empty,
     integer,
     items_of,
-    local,
     make_list,
     make_tuple,
     present,
@@ -133,7 +132,7 @@ def new(c: Code, cls: type, item: t.Type, size: int, want: t.Type | None) -> t.V
     for member in want.members if want else ():
         if isinstance(member, t.Vector) and member.cls is cls:
             return member
-    return t.Vector(variable_type(item), max(size, 1), cls)
+    return t.Vector(variable_type(item), t.capacity_for(size), cls)
 
 
 def copy_range(c: Code, made: str, of: t.Container, container: Value, turns: str) -> None:
@@ -193,9 +192,9 @@ def _resizable(c: Code, container: Value, name: str) -> None:
     assert container.place
     of = type_of(container)
     if not isinstance(of, t.Deque):
-        objects.widen(c, container.place, local(c, t.Vector(t.HOLE, 0, of.python)))
+        objects.widen(c, container.place, t.Vector(t.HOLE, t.GROWS, of.python))
     if isinstance(of, t.List):
-        advice = f"declare it as `Annotated[list[{of.item}], ringhold.AtMost({of.size})]`"
+        advice = f"declare it as `list[{of.item}]`, or as `Annotated[list[{of.item}], ringhold.AtMost({of.size})]`"
         raise Unsupported(f"a list with a size keeps its length, so it has no `{name}`: {advice}")
 
 
@@ -230,6 +229,9 @@ def _insert(c: Code, container: Value, index: Value, item: Value) -> None:
     at, end = bounds(c, length(c, container), index, NOTHING)
 
     def work(ring: str) -> None:
+        if container.type.grows:
+            c.emit(f"{ring}.insert({at}, {code});")
+            return
         last = c.let(end, t.INT, mutable=True).code
         if isinstance(container.type, t.Deque):
             c.emit(f"if {ring}.is_full() {{ {ring}.pop_last(); {last} -= 1; }}")
@@ -256,9 +258,13 @@ def extend(c: Code, container: Value, others: Value) -> None:
 def take(c: Code, container: Value, at: str, *, is_dropped: bool, method: str = "") -> Value:
     """Removes the item at a valid position. For the first or the last, `method` names that of `Ring`."""
     _resizable(c, container, "pop")
-    item = c.let(raw(container, at).code, type_of(container).item)
+    of = type_of(container)
+    item = temporary(c.temporary(), of.item) if of.grows else c.let(raw(container, at).code, of.item)
 
     def work(ring: str) -> None:
+        if of.grows:
+            c.emit(f"let {item.code}: {of.item.rust} = {ring}.remove({at});")
+            return
         if method:
             c.emit(f"{ring}.{method}();")
             return
@@ -277,6 +283,11 @@ def delete_slice(c: Code, container: Value, start: Value, stop: Value) -> None:
 
     def work(ring: str) -> None:
         count = c.let(f"{end} - {first}", t.INT).code
+        if container.type.grows:
+            at, is_kept = c.let("-1", t.INT, mutable=True).code, "{0} < {1} || {0} >= {2}"
+            c.emit(f"if {first} == 0 {{ for _ in 0..{count} {{ {ring}.pop(); }} }}")
+            c.emit(f"else {{ {ring}.retain(|_| {{ {at} += 1; {is_kept.format(at, first, end)} }}); }}", continues=True)
+            return
         _shift(c, container, f"{first}..{length(c, container).atom} - {count}", f"+ {count}")
         c.emit(f"for _ in 0..{count} {{ {ring}.pop_last(); }}")
 
@@ -288,13 +299,17 @@ def swap(c: Code, container: Value, first: str, second: str) -> None:
 
 
 def _exchange(c: Code, container: Value, first: str, second: str) -> None:
+    if container.type.grows:
+        assert container.place
+        c.emit(f"{container.place.code(is_unwrapped=True, is_mutable=True)}.swap({first}, {second});")
+        return
     items = [c.typed(raw(container, at)).code for at in (second, first)]
     for at, item in zip((first, second), items, strict=True):
         c.emit(f"{item_place(container, at).code(is_mutable=True)} = {item};")
 
 
 def _reverse(c: Code, container: Value, ring: str) -> None:
-    if isinstance(container.type, t.List):
+    if isinstance(container.type, t.List) or container.type.grows:
         c.emit(f"{ring}.reverse();")
         return
     size = c.let(length(c, container).code, t.INT).code

@@ -14,7 +14,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING
 
 from .._declare import LATER
-from .._schema import capacities, hints
+from .._schema import hints
 from .._schema import types as t
 from .._schema.classes import Signature, read_parameters
 from .._schema.source import Consequence, Unsupported
@@ -71,6 +71,7 @@ class Body(Scope):
             except (SourceError, Consequence) as error:
                 if isinstance(error, SourceError):
                     self.module.problems.add(error)
+                    self.give_up([each for each in self.roots.values() if each.referent])
                 self.catchers, self.handling = catchers, self.handling[:handling]
                 self._recover(node, frame)
 
@@ -201,7 +202,7 @@ class Body(Scope):
         self.is_reachable = False
 
     def _is_defined_once(self, node: ast.FunctionDef) -> bool:
-        return node in self.frame.tree.body and list(stored_names(self.frame.tree)).count(node.name) == 1
+        return node in self.frame.tree.body and self.frame.stores[node.name] == 1
 
     def call_nested(self, tree: ast.FunctionDef, call: ast.Call) -> Value:
         """Inlines a nested function. It reads the variables of the function that defines it."""
@@ -236,7 +237,7 @@ class Body(Scope):
         has_value = _has_value(frame.tree)
         variable = self.hidden(t.HOLE) if has_value else None
         frame.result = Result(self.target(), variable, declared.get("return"))
-        around, failures = (self.function, self.handling), self.failures
+        around, failures = (self.function, self.handling, list(self.references)), self.failures
         self.frames.append(frame)
         self.function, self.handling = self.function if frame.is_library else frame.tree.name, []
         try:
@@ -248,7 +249,7 @@ class Body(Scope):
                     self._end_call(frame.result, NOTHING)
         finally:
             self.frames.pop()
-            self.function, self.handling = around
+            self.function, self.handling, self.references = around
             self.is_reachable = True
         if flows := frame.result.target.flows:
             self.arrive(flows)
@@ -262,14 +263,13 @@ class Body(Scope):
         is_constant = value.constant is not UNKNOWN and (self.frame.is_library or value.type != t.NONE)
         if name not in self.frame.locals and (is_named or is_constant):
             self.frame.variables[name] = value
-            return
-        variable = self.declare(name, self._with_declared(value, declared), is_inferred=True)
-        self.put(variable, value)
+        elif not self.refer(name, value, assignments=0):
+            self.put(self.declare(name, self._with_declared(value, declared), is_inferred=True), value)
 
     def _with_declared(self, value: Value, declared: t.Type | None) -> t.Type:
         """Returns the type for a value. An annotation completes that of `None` or of an empty collection."""
         of = variable_type(value.type)
-        return grown(of, declared, self.module.capacity) if declared and t.HOLE in of.walk() else of
+        return grown(of, declared) if declared and t.HOLE in of.walk() else of
 
     def _end_call(self, result: Result, value: Value) -> None:
         if variable := result.variable:
@@ -486,6 +486,5 @@ def _declared_types(function: FunctionType, module: Module, is_method: bool) -> 
             with contextlib.suppress(Unsupported, SourceError):
                 if hints.is_vague(hint):
                     continue
-                of = capacities.resized(hints.read_value(hint), module.capacity)
-                found[name] = module.declare(capacities.named(of, f"`{name}` of `{function.__name__}`"))
+                found[name] = module.declare(hints.read_value(hint))
     return found

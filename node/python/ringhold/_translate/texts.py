@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
-from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import sequences
 from .code import UNKNOWN, Mismatch, Value, chained, operation, temporary
 from .scope import Scope
-from .values import by_case, by_member, check_length, constant, integer, items_of, joined_text
+from .values import append_text, by_case, by_member, check_length, constant, convert, integer, items_of, joined_text
 
+# The result of `join` grows if it could be longer.
 _JOINED_BYTES_MAX = 1024
 _CHARACTER = t.Text(4)
 _CASES = ("lower", "upper", "capitalize", "title", "casefold")
@@ -22,6 +22,7 @@ _DIGESTS: dict[str, tuple[str, t.Type]] = {
     "sha1": ("sha_one", t.Text(40)),
     "sha256": ("sha_two", t.Text(64)),
 }
+_TESTS_OF_PARTS = {"in": "contains", "startswith": "starts_with", "endswith": "ends_with"}
 _SIDES = {"strip": (True, True), "lstrip": (True, False), "rstrip": (False, True)}
 # The methods in `library`, and the classes of their parameters.
 _IN_LIBRARY: dict[str, tuple[type, ...]] = {
@@ -78,6 +79,8 @@ def length(c: Scope, value: Value) -> Value:
     """Counts the bytes that begin a character."""
     if value.constant is not UNKNOWN:
         return constant(c, len(value.constant))
+    if (value := _text(c, value)).type.grows:
+        return c.let(f"{c.typed(value).code}.char_count() as i64", t.INT)
     padded, _ = _bytes(c, value)
     return c.let(f"{padded}.iter().filter(|byte| **byte != 0 && **byte >> 6 != 2).count() as i64", t.INT)
 
@@ -87,15 +90,14 @@ def joined(c: Scope, parts: Sequence[Value], of: t.Type | None = None) -> Value:
     texts = [_text(c, part) for part in parts]
     if all(each.constant is not UNKNOWN for each in texts):
         return constant(c, "".join(each.constant for each in texts))
-    if (most := sum(map(capacity, texts))) > hints.ITEMS_MAX:
-        raise Unsupported(f"this text can exceed {hints.ITEMS_MAX:,} bytes: join shorter ones")
-    return joined_text(c, texts, of if isinstance(of, t.Text) else t.Text(most))[0]
+    of = of if isinstance(of, t.Text) else t.Text(t.capacity_for(sum(map(capacity, texts))))
+    return texts[0].retyped(of) if of.grows and [it.type for it in texts] == [of] else joined_text(c, texts, of)[0]
 
 
 def padded(c: Scope, text: Value, width: int, fill: str, *, is_left: bool) -> Value:
     """Like `ljust` or `rjust`. The constant width keeps the result's capacity small."""
     text, filler = variable(c, text), c.typed(constant(c, fill))
-    made = c.let('""', t.Text(capacity(text) + width * capacity(filler)), mutable=True)
+    made = c.let('""', t.Text(t.capacity_for(capacity(text) + width * capacity(filler))), mutable=True)
     steps = [
         f"let _ = {made.code}.push_str({text.code});",
         f"for _ in {length(c, text).code}..{width} {{ let _ = {made.code}.push_str({filler.code}); }}",
@@ -123,7 +125,12 @@ def cut(c: Scope, text: Value, start: Value, end: Value) -> Value:
 
 
 def find_bytes(c: Scope, text: Value, part: Value, start: Value) -> Value:
-    return _call(c, "find", text, t.INT, part, start.code)
+    return _call(c, "find", _beside(c, text, part), t.INT, _beside(c, part, text), start.code)
+
+
+def _beside(c: Scope, text: Value, other: Value) -> Value:
+    """Makes a text one that grows if the other does."""
+    return convert(c, text, t.STRING) if (text := _text(c, text)).type.grows or _text(c, other).type.grows else text
 
 
 def space_at(c: Scope, text: Value, offset: Value) -> Value:
@@ -131,7 +138,12 @@ def space_at(c: Scope, text: Value, offset: Value) -> Value:
 
 
 def byte_at(c: Scope, text: Value, offset: Value) -> Value:
-    return c.let(f"{variable(c, text).code}.padded_bytes()[{offset.code}] as i64", t.INT)
+    return c.let(f"{variable(c, text).code}.byte({offset.code}).unwrap_or(0) as i64", t.INT)
+
+
+def is_printable(c: Scope, text: Value) -> Value:
+    """Returns whether `repr` escapes nothing."""
+    return _call(c, "is_printable", text, t.BOOL)
 
 
 def digest(c: Scope, name: str, text: Value) -> Value:
@@ -144,8 +156,28 @@ def _between(c: Scope, text: Value, start: str, end: str, of: t.Type) -> Value:
     return _call(c, "cut", text, of, *(_call(c, "offset", text, t.INT, each).code for each in (start, end)))
 
 
-def character(c: Scope, text: Value, at: str) -> Value:
-    return _between(c, text, at, f"{at} + 1", _CHARACTER)
+def _character(c: Scope, text: Value, at: str) -> Value:
+    if not text.type.grows:
+        return _between(c, text, at, f"{at} + 1", _CHARACTER)
+    return _character_at(c, text, _call(c, "offset", text, t.INT, at))
+
+
+def _character_at(c: Scope, text: Value, offset: Value) -> Value:
+    return cut(c, text, offset, _call(c, "step", text, t.INT, offset.code, 1))
+
+
+def characters(c: Scope, text: Value) -> Callable[[str], Value]:
+    """Returns a function that reads the character at a position. In long text, it goes on from the previous one."""
+    if not text.type.grows:
+        return lambda at: _character(c, text, at)
+    position, offset = (c.let("0", t.INT, mutable=True) for _ in range(2))
+
+    def character(at: str) -> Value:
+        found = _call(c, "step", text, t.INT, offset.code, f"({at}) - {position.code}")
+        c.emit(f"{offset.code} = {found.code}; {position.code} = {at};")
+        return _character_at(c, text, found)
+
+    return character
 
 
 def subscript(c: Scope, text: Value, index: Value) -> Value:
@@ -153,7 +185,7 @@ def subscript(c: Scope, text: Value, index: Value) -> Value:
     count = length(c, text)
     at = sequences.from_end(c, index, count)
     c.require(f"{at} >= 0 && {at} < {count.atom}", IndexError, "string index out of range")
-    return character(c, text, at)
+    return _character(c, text, at)
 
 
 def sliced(c: Scope, text: Value, start: Value, stop: Value, step: Value) -> Value:
@@ -161,9 +193,9 @@ def sliced(c: Scope, text: Value, start: Value, stop: Value, step: Value) -> Val
     first, end = sequences.bounds(c, length(c, text), start, stop)
     if not (adapter := sequences.stepping(start, stop, step)):
         return _between(c, text, first, end, text.type)
-    made = c.let('""', text.type, mutable=True)
+    made, character = c.let('""', text.type, mutable=True), characters(c, text)
     with c.block(f"for {(at := c.temporary())} in ({first}..{end}){adapter}"):
-        c.emit(f"let _ = {made.code}.push_str({character(c, text, at).code});")
+        c.emit(f"let _ = {made.code}.push_str({character(at).code});")
     return made
 
 
@@ -174,8 +206,10 @@ def _join(c: Scope, separator: Value, items: Value) -> Value:
     name, at = c.temporary(), c.temporary()
     with c.aside() as lines, c.block(f"for {at} in 0i64..{sequences.length(c, items).atom}"):
         item = c.typed(_text(c, sequences.load(c, items, at)))
-        made = t.Text(min(of.size * (capacity(item) + capacity(separator)), max(_JOINED_BYTES_MAX, capacity(item))))
-        c.check(f"({at} == 0 || {name}.push_str({separator.code})) && {name}.push_str({item.code})", made.overflow)
+        most = of.size * (capacity(item) + capacity(separator))
+        made = t.Text(t.capacity_for(most, _JOINED_BYTES_MAX))
+        append_text(c, temporary(name, made), separator, f"{at} > 0")
+        append_text(c, temporary(name, made), item)
     c.emit(f'let mut {name}: {made.rust} = "";')
     c.lines += lines
     return temporary(name, made)
@@ -189,6 +223,11 @@ def _test(c: Scope, text: Value, name: str) -> Value:
 
 
 def order(c: Scope, op: str, a: Value, b: Value) -> Value:
+    a, b = _text(c, a), _text(c, b)
+    if a.type.grows or b.type.grows:
+        # Only a `String` can be compared with any other text.
+        a, op, b = (a, op, b) if a.type.grows else (b, op.translate(str.maketrans("<>", "><")), a)
+        return c.pure(operation("{} {} {}", t.BOOL, a, op, b if b.constant is not UNKNOWN else c.typed(b)))
     (left, left_length), (right, right_length) = _bytes(c, a), _bytes(c, b)
     common = c.let(f"{left_length}.min({right_length})", t.INT).code
     at = c.let("0", t.INT, mutable=True).code
@@ -199,6 +238,9 @@ def order(c: Scope, op: str, a: Value, b: Value) -> Value:
 
 def has(c: Scope, text: Value, part: Value, where: str = "in") -> Value:
     """Translates `in`, `startswith` or `endswith`."""
+    part = _text(c, part)
+    if (text := _beside(c, text, part)).type.grows:
+        return c.let(f"{c.typed(text).code}.{_TESTS_OF_PARTS[where]}({c.typed(part).code})", t.BOOL)
     (whole, whole_length), (wanted, count) = _bytes(c, text), _bytes(c, part)
     last, start, at = c.let(f"{whole_length} - {count}", t.INT).code, c.temporary(), c.temporary()
     is_there = f"(0i64..{count}).all(|{at}| {whole}[{start} + {at}] == {wanted}[{at}])"
@@ -228,8 +270,9 @@ def method(c: Scope, text: Value, name: str, arguments: list[Value]) -> Value:
         case [characters] if name in _SIDES:
             return c.library("strip_characters", text, _text(c, characters), *(constant(c, x) for x in _SIDES[name]))
         case [] if name in _CASES:
-            changed = _call(c, "case", text, t.Option(text.type), _CASES.index(name))
-            return c.unwrap(changed.code, text.type, f"ValueError: `{name}` knows only the letters of Latin-1")
+            changed = _call(c, "case", text, t.Option(t.Tuple((text.type, t.BOOL))), _CASES.index(name), "false")
+            cause = f"ValueError: `{name}` knows only the letters of Latin-1"
+            return c.let(f"{c.unwrap(changed.code, changed.type.parts[0], cause).code}.0", text.type)
         case [] if name in _TESTS:
             return _test(c, text, name)
         case [] if name == "isascii":

@@ -150,8 +150,8 @@ def _decimal(value: decimal.Decimal) -> Value:
 
 def check_length(length: int) -> None:
     """Refuses a constant text, before it is made."""
-    if length > hints.ITEMS_MAX:
-        raise TooLarge(f"this text has more than {hints.ITEMS_MAX:,} characters: write a shorter one")
+    if length > t.SIZE_MAX:
+        raise TooLarge(f"this text has more than {t.SIZE_MAX:,} characters: write a shorter one")
 
 
 def _text(value: str) -> Value:
@@ -188,16 +188,8 @@ def make_tuple(items: Sequence[Value]) -> Value:
 
 def make_list(c: Code, items: Sequence[Value], item_type: t.Type | None = None) -> Value:
     if not items:
-        return Value("", local(c, t.Vector(t.HOLE, 0)), items=())
+        return Value("", t.Vector(t.HOLE, t.GROWS), items=())
     return Value("", t.List(item_type or inference.completed(common_type(items)), len(items)), items=tuple(items))
-
-
-def local(c: Code, of: t.Container) -> t.Container:
-    """Gives a collection the default capacity of a variable."""
-    size, name = c.module.capacity, of.python.__name__
-    larger = f"ringhold.AtMost({4 * size})" if isinstance(of, t.Vector) else 4 * size
-    advice = f"declare it as `Annotated[{name}[…], {larger}]`"
-    return replace(of, size=size, full=f"OverflowError: a {name} in a variable is full (the default size): {advice}")
 
 
 def empty(c: Code, of: t.Container) -> Value:
@@ -207,10 +199,13 @@ def empty(c: Code, of: t.Container) -> Value:
 def add(c: Code, code: str, of: t.Container, item: str, key: str = "") -> None:
     """Adds an item to the container that the code names. Only a deque with a `maxlen` drops another for it."""
     if isinstance(of, t.Dict | t.Set):
-        entry = f"{key}, {item}" if isinstance(of, t.Dict) else item
-        c.check(c.let(f"{code}.insert({entry})", t.BOOL).code, of.overflow)
+        call = f"{code}.insert({f'{key}, {item}' if isinstance(of, t.Dict) else item})"
+        if of.grows:
+            c.emit(f"{call};")
+        else:
+            c.check(c.let(call, t.BOOL).code, of.overflow)
         return
-    if not isinstance(of, t.Deque):
+    if not (of.grows or isinstance(of, t.Deque)):
         c.check(f"!{code}.is_full()", of.overflow)
     c.emit(f"{code}.push({item});")
 
@@ -223,11 +218,29 @@ def make_collection(c: Code, of: t.Container, items: Sequence[Value], keys: Sequ
     return replace(made, sources=inside(source for item in items for source in c.sources(item)))
 
 
-def joined_text(c: Code, parts: Iterable[Value], of: t.Text) -> tuple[Value, Value]:
+def joined_text(c: Code, parts: Sequence[Value], of: t.Text) -> tuple[Value, Value]:
     """Concatenates texts. Also returns whether they fit."""
-    made = c.let('""', of, mutable=True)
-    pushes = [f"{made.code}.push_str({c.typed(part).code})" for part in parts]
-    return made, c.let(" && ".join(pushes) or "true", t.BOOL)
+    if not of.grows:
+        made = c.let('""', of, mutable=True)
+        pushes = [f"{made.code}.push_str({c.typed(part).code})" for part in parts]
+        return made, c.let(" && ".join(pushes) or "true", t.BOOL)
+    shares = bool(parts) and parts[0].type == of
+    made = c.let(parts[0].code if shares else "String::new()", of, mutable=True)
+    for part in parts[shares:]:
+        append_text(c, made, part)
+    return made, constant(c, True)
+
+
+def append_text(c: Code, text: Value, part: Value, condition: str = "") -> None:
+    """Appends to a mutable text, if the condition holds. Faults if a declared size is exceeded."""
+    assert isinstance(text.type, t.Text)
+    call = (
+        f"{text.code}.push_str({part.code if type(part.constant) is str and text.type.grows else c.typed(part).code})"
+    )
+    if not text.type.grows:
+        c.check(f"!({condition}) || {call}" if condition else call, text.type.overflow)
+    elif part.constant != "":
+        c.emit(f"if {condition} {{ {call}; }}" if condition else f"{call};")
 
 
 def items_of(c: Code, value: Value) -> tuple[Value, ...]:
@@ -336,8 +349,12 @@ def _converted(c: Code, value: Value, want: t.Type) -> Value:
         case t.Text(size) if type(value.constant) is str:
             if len(value.constant.encode()) > size:
                 raise Unsupported(f"this text is longer than {size} bytes: shorten it, or declare a larger size")
+            if want.grows:
+                return postfix("String::from({})", want, quoted(value.constant))
             return value.retyped(want)
         case t.Text(size) if isinstance(of, t.Text):
+            if want.grows:
+                return postfix("String::from({})", want, c.typed(value))
             text, fits = joined_text(c, [value], want)
             if size < of.size:
                 c.check(fits.code, want.overflow)
@@ -613,7 +630,7 @@ def filler(c: Code, of: t.Type) -> Value:
         case t.List(item, size):
             return postfix("[{.code}; {}]", of, filler(c, item), size)
         case t.Container():
-            return postfix("{}::new()", of, {t.Dict: "Map", t.Set: "Set"}.get(type(of), "Ring"))
+            return postfix("{}::new()", of, of.rust.partition("<")[0])
         case t.Union([first, *_]):
             fields = t.variant_fields(first)
             return _structure(f"{of.rust}::{first.label}", of, fields, [filler(c, part) for _, part in fields])

@@ -2,6 +2,9 @@
 
 None of them can fault, because a fault would have no line of Python. The subset has no generics over sizes, so a
 call of `py_strip_64` gets a copy of `py_strip` in which `N` is 64. A second number is `M`.
+
+The size 0 stands for a `String`. A template with that size in its name replaces the general one, in which a line that
+begins with `@Text` or `@String` is only for that type of `Text<N>`. `OFFSET` is an integer for a position in it.
 """
 
 from __future__ import annotations
@@ -10,12 +13,12 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from ..._schema.types import GROWS
 from . import decimals, digests, numbers, regexes, texts
 
-# A call in a template. Its sizes are numbers, or the template's own.
-_CALL = re.compile(r"\bpy_([a-z_]*[a-z])((?:_(?:\d+|N|M))*)\(")
+_CALL = re.compile(r"\bpy_([a-z_]*[a-z])((?:_\d+)*)\(")
 _TEMPLATES = {
-    re.findall(r"pub fn py_([a-z_]*[a-z])", each)[0]: re.sub(r"^ *//.*\n", "", each, flags=re.MULTILINE)
+    re.findall(r"pub fn (py_[a-z_]*[a-z](?:_0)*)", each)[0]: re.sub(r"^ *//.*\n", "", each, flags=re.MULTILINE)
     for module in (decimals, digests, numbers, regexes, texts)
     for each in module.SOURCE.strip().split("\n\n")
 }
@@ -29,18 +32,20 @@ class Helper(NamedTuple):
 
     @property
     def name(self) -> str:
-        return "_".join(["py", self.template, *map(str, self.sizes)])
+        return "_".join(["py", self.template, *(str(size % GROWS) for size in self.sizes)])
 
     def callees(self) -> Iterable[Helper]:
-        own = dict(zip("NM", self.sizes, strict=False))
-        for template, sizes in _CALL.findall(_TEMPLATES[self.template]):
-            yield Helper(template, tuple(own[each] if each in own else int(each) for each in sizes.split("_")[1:]))
+        for template, sizes in _CALL.findall("\n".join(self.lines())):
+            yield Helper(template, tuple(int(each) or GROWS for each in sizes.split("_")[1:]))
 
     def lines(self) -> list[str]:
-        text = _TEMPLATES[self.template]
+        own, other = ("String", "Text") if self.sizes[:1] == (GROWS,) else ("Text", "String")
+        template = _TEMPLATES.get(self.name) or _TEMPLATES[f"py_{self.template}"]
+        text = re.sub(rf"(?m)^ *@{other} .*\n|@{own} ", "", template)
+        text = text.replace("OFFSET", "i32" if own == "String" else "i16")
         for letter, size in zip("NM", self.sizes, strict=False):
-            text = re.sub(rf"(?<![A-Za-z]){letter}(?![A-Za-z])", str(size), text)
-        return [line.strip() for line in text.splitlines()]
+            text = re.sub(rf"(?<![A-Za-z]){letter}(?![A-Za-z])", str(size % GROWS), text)
+        return [line.strip() for line in text.replace("Text<0>", "String").splitlines()]
 
 
 def lines(called: Iterable[Helper]) -> list[str]:

@@ -3,7 +3,6 @@
 SOURCE = """
 /// The first item is 0 for a decimal, 1 if Python refuses the text too, and 2 if it may not.
 pub fn py_decimal_read_N(text: Text<N>) -> (u8, Decimal) {
-    let all = text.padded_bytes();
     let mut is_negative = false;
     // The digits are `first * scale + rest`. The first 18 are in `first`.
     let mut first = 0u64;
@@ -19,8 +18,8 @@ pub fn py_decimal_read_N(text: Text<N>) -> (u8, Decimal) {
     let mut power = 0i64;
     let mut power_sign = 1i64;
     let mut word = 0u64;
-    for at in 0u64..N {
-        let byte = all[at];
+    for at in 0u64..text.len() as u64 {
+        let byte = text.byte(at).unwrap_or(0);
         if byte >= 48 && byte <= 57 {
             has_digits = true;
             if has_mark {
@@ -34,8 +33,6 @@ pub fn py_decimal_read_N(text: Text<N>) -> (u8, Decimal) {
                     scale *= 10;
                 }
             }
-        } else if byte == 0 {
-            break;
         } else if byte == 95 {
             continue;
         } else if (byte == 43 || byte == 45) && may_have_sign {

@@ -12,11 +12,11 @@ def _fractions(numbers: list[float]) -> str:
 
 SOURCE = """
 /// Returns 64 bytes of the padded message as words. The padding ends with the length in bits.
-pub fn py_block_N(bytes: &[u8; N], length: i64, block: i64, is_big_endian: bool) -> [u32; 80] {
+pub fn py_block_N(text: &Text<N>, length: i64, block: i64, is_big_endian: bool) -> [u32; 80] {
     let mut words = [0u32; 80];
     for at in 0i64..64 {
         let offset = block * 64 + at;
-        let byte = if offset < length { bytes[offset] as u32 } else if offset == length { 128 } else { 0 };
+        let byte = text.byte(offset).unwrap_or(if offset == length { 128 } else { 0 }) as u32;
         words[at / 4] |= byte << 8 * if is_big_endian { 3 - at % 4 } else { at % 4 };
     }
     if block == (length + 8) / 64 {
@@ -41,12 +41,11 @@ pub fn py_hex_N(words: [u32; 8], is_big_endian: bool) -> Text<N> {
 }
 
 pub fn py_md_five_N(text: Text<N>) -> Text<32> {
-    let bytes = text.padded_bytes();
     let added: [u32; 64] = SINES;
     let turns: [u32; 16] = [7, 12, 17, 22, 5, 9, 14, 20, 4, 11, 16, 23, 6, 10, 15, 21];
     let mut hash: [u32; 8] = [0x67452301, 0xefcdab89, 0x98badcfe, 0x10325476, 0, 0, 0, 0];
     for block in 0i64..(text.len() as i64 + 8) / 64 + 1 {
-        let words = py_block_N(&bytes, text.len() as i64, block, false);
+        let words = py_block_N(&text, text.len() as i64, block, false);
         let mut v = hash;
         for step in 0i64..64 {
             let (mixed, word) = match step / 16 {
@@ -64,10 +63,9 @@ pub fn py_md_five_N(text: Text<N>) -> Text<32> {
 }
 
 pub fn py_sha_one_N(text: Text<N>) -> Text<40> {
-    let bytes = text.padded_bytes();
     let mut hash: [u32; 8] = [0x67452301, 0xefcdab89, 0x98badcfe, 0x10325476, 0xc3d2e1f0, 0, 0, 0];
     for block in 0i64..(text.len() as i64 + 8) / 64 + 1 {
-        let mut w = py_block_N(&bytes, text.len() as i64, block, true);
+        let mut w = py_block_N(&text, text.len() as i64, block, true);
         let mut v = hash;
         for step in 0i64..80 {
             if step >= 16 {
@@ -87,11 +85,10 @@ pub fn py_sha_one_N(text: Text<N>) -> Text<40> {
 }
 
 pub fn py_sha_two_N(text: Text<N>) -> Text<64> {
-    let bytes = text.padded_bytes();
     let added: [u32; 64] = CUBE_ROOTS;
     let mut hash: [u32; 8] = SQUARE_ROOTS;
     for block in 0i64..(text.len() as i64 + 8) / 64 + 1 {
-        let mut w = py_block_N(&bytes, text.len() as i64, block, true);
+        let mut w = py_block_N(&text, text.len() as i64, block, true);
         let mut v = hash;
         for step in 0i64..64 {
             if step >= 16 {
@@ -112,10 +109,9 @@ pub fn py_sha_two_N(text: Text<N>) -> Text<64> {
 }
 
 pub fn py_crc_N(text: Text<N>) -> i64 {
-    let bytes = text.padded_bytes();
     let mut rest = u32::MAX;
     for at in 0i64..text.len() as i64 {
-        rest ^= bytes[at] as u32;
+        rest ^= text.byte(at).unwrap_or(0) as u32;
         for _ in 0..8 { rest = rest >> 1 ^ (rest & 1) * 0xedb88320; }
     }
     !rest as i64

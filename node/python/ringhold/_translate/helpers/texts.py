@@ -40,21 +40,31 @@ pub fn py_cut_N_M(text: Text<N>, start: i64, end: i64) -> Text<M> {
     made
 }
 
-/// Returns the offset at which a character begins, or the length.
-pub fn py_offset_N(text: Text<N>, position: i64) -> i64 {
-    let all = text.padded_bytes();
-    let mut seen = 0i64;
-    let mut at = 0i64;
-    while at < N && all[at] != 0 {
-        if all[at] >> 6 != 2 {
-            if seen == position {
-                break;
-            }
-            seen += 1;
+pub fn py_cut_0_0(text: String, start: i64, end: i64) -> String {
+    if start < end { text.substring(start, end) } else { String::new() }
+}
+
+/// Returns the offset that lies this many characters after or before another. It stops at the end of the text.
+pub fn py_step_N(text: Text<N>, from: i64, characters: i64) -> i64 {
+    let mut at = from;
+    for _ in 0..characters {
+        if text.byte(at).is_none() {
+            break;
         }
         at += 1;
+        while text.byte(at).unwrap_or(0) >> 6 == 2 { at += 1; }
+    }
+    for _ in characters..0 {
+        at -= 1;
+        while text.byte(at).unwrap_or(0) >> 6 == 2 { at -= 1; }
     }
     at
+}
+
+/// Returns the offset at which a character begins, or the length.
+pub fn py_offset_N(text: Text<N>, position: i64) -> i64 {
+    @String if text.char_count() == text.len() { return position.min(text.len() as i64); }
+    py_step_N(text, 0, position)
 }
 
 pub fn py_find_N_M(text: Text<N>, part: Text<M>, start: i64) -> i64 {
@@ -69,15 +79,23 @@ pub fn py_find_N_M(text: Text<N>, part: Text<M>, start: i64) -> i64 {
     -1
 }
 
+pub fn py_find_0_0(text: String, part: String, start: i64) -> i64 {
+    let mut at = start;
+    while text.byte(at).unwrap_or(0) >> 6 == 2 { at += 1; }
+    if at <= text.len() as i64 {
+        if let Some(found) = text.substring(at, text.len()).find(part) { return at + found as i64; }
+    }
+    -1
+}
+
 /// Returns the length of the white space character at an offset, or zero.
 pub fn py_space_N(text: Text<N>, at: i64) -> i64 {
-    let all = text.padded_bytes();
-    let first = if at < N { all[at] as u32 } else { 0 };
+    let first = text.byte(at).unwrap_or(0) as u32;
     if first < 0xc2 {
         return (first == 32 || (first >= 9 && first <= 13) || (first >= 28 && first <= 31)) as i64;
     }
-    let two = first << 8 | if at + 1 < N { all[at + 1] as u32 } else { 0 };
-    let three = two << 8 | if at + 2 < N { all[at + 2] as u32 } else { 0 };
+    let two = first << 8 | text.byte(at + 1).unwrap_or(0) as u32;
+    let three = two << 8 | text.byte(at + 2).unwrap_or(0) as u32;
     let is_general = matches!(three, 0xe28080..=0xe2808a | 0xe280a8 | 0xe280a9 | 0xe280af | 0xe2819f);
     if two == 0xc285 || two == 0xc2a0 {
         return 2;
@@ -107,10 +125,11 @@ pub fn py_strip_N(text: Text<N>, left: bool, right: bool) -> Text<N> {
 }
 
 /// Changes the case: 0 is `lower`, 1 `upper`, 2 `capitalize`, 3 `title` and 4 `casefold`. It knows the letters of
-/// Latin-1, and that punctuation, CJK and emoji have no case.
-pub fn py_case_N(text: Text<N>, mode: u8) -> Option<Text<N>> {
+/// Latin-1, and that punctuation, CJK and emoji have no case. Also returns whether the text ends within a word.
+pub fn py_case_N(text: Text<N>, mode: u8, begins_in_word: bool) -> Option<(Text<N>, bool)> {
+    let mut is_in_word = begins_in_word;
+    let mut made: Text<N> = "";
     let mut all = text.padded_bytes();
-    let mut is_in_word = false;
     for at in 0i64..text.len() as i64 {
         let byte = all[at];
         if byte >> 6 == 2 {
@@ -132,17 +151,32 @@ pub fn py_case_N(text: Text<N>, mode: u8) -> Option<Text<N>> {
         }
         is_in_word = is_ascii || is_latin || is_irregular || is_ordinal;
     }
-    let mut made: Text<N> = "";
     let _ = made.set_bytes(all);
-    Some(made)
+    Some((made, is_in_word))
+}
+
+pub fn py_case_0(text: String, mode: u8, begins_in_word: bool) -> Option<(String, bool)> {
+    let mut is_in_word = begins_in_word;
+    let mut made: String = "";
+    let mut at = 0i64;
+    while at < text.len() as i64 {
+        let end = py_step_0(text, at, 8);
+        let mut piece: Text<32> = "";
+        if !piece.push_str(text.substring(at, end)) { return None; }
+        let own_mode = if mode == 2 && at > 0 { 0 } else { mode };
+        let Some(done) = py_case_32(piece, own_mode, is_in_word) else { return None; };
+        made.push_str(done.0);
+        is_in_word = done.1;
+        at = end;
+    }
+    Some((made, is_in_word))
 }
 
 /// Returns a bit for each class of its bytes: digits, upper case, lower case, white space, other ASCII, and the rest.
 pub fn py_classes_N(text: Text<N>) -> i64 {
     let mut found = 0i64;
-    for byte in text.padded_bytes() {
-        found |= match byte {
-            0 => 0,
+    for at in 0i64..text.len() as i64 {
+        found |= match text.byte(at).unwrap_or(0) {
             48..=57 => 1,
             65..=90 => 2,
             97..=122 => 4,
@@ -152,5 +186,9 @@ pub fn py_classes_N(text: Text<N>) -> i64 {
         };
     }
     found
+}
+
+pub fn py_is_printable_N(text: Text<N>) -> bool {
+    (0i64..text.len() as i64).all(|at| matches!(text.byte(at).unwrap_or(0), 32..=38 | 40..=91 | 93..=126))
 }
 """
