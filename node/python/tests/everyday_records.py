@@ -82,12 +82,45 @@ class Records(ringhold.Actor):
         return was_text
 
 
+@dataclass(frozen=True)
+class Tag:
+    name: str
+
+
+@dataclass(frozen=True)
+class Price:
+    name: str
+    tag: Tag
+    note: str | None = None
+
+
+PRICES = [Price("a", Tag("")), Price("é", Tag("new"), "rare"), Price("ab", Tag("old"))]
+OFFERS = ((2, PRICES[1]), (3, Price("c", Tag("sale"))))
+BY_NAME = {each.name: each for each in PRICES}
+
+
 class Keys(ringhold.Actor):
     cells: dict[tuple[int, int], list[int]]
     days: set[date]
     left: list[int]
     right: list[int]
     counts: Counter[int]
+    narrow: dict[ringhold.u8, int]
+
+    def look_up(self, x: int, number: int) -> tuple[bool, int, bool, int]:
+        self.narrow[x % 4] = number
+        maybe = x if number > 0 else None
+        found = x + 256 * (number % 2) in self.narrow, self.narrow.get(maybe, -1), self.key in self.counts
+        return found[0], found[1], found[2], self.narrow.pop(x) if number % 3 == 0 else 0
+
+    def prices(self, x: int, name: str) -> tuple[str, int, bool, list[int]]:
+        first, (count, second) = PRICES[x], OFFERS[x % 2]
+        known = BY_NAME.get(name, second)
+        return first.name + known.tag.name, count, known in PRICES, [len(each.name) for each in reversed(PRICES)]
+
+    def changes(self) -> list[int]:
+        last = self.left
+        return [at for at, row in enumerate(self.cells.values()) if row != last and (last := row)]
 
     def mark(self, x: int, y: int) -> int:
         def near(dx):

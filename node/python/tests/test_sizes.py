@@ -106,13 +106,15 @@ class Large(ringhold.Actor):
     groups: dict[int, list[int]]
     counts: dict[tuple[str, int], int]
     queue: deque[int]
+    notes: dict[str, str]
 
     def concatenate(self, n: int, word: str) -> tuple[int, int, str]:
-        text = ""
+        text = self.notes["all"] = ""
         for at in range(n):
             text = text + f"{word}{at}" + ","
             self.log += f"{at}{word}"
-        return len(text), len(self.log), hashlib.sha256(text.encode()).hexdigest()
+            self.notes["all"] += word
+        return len(text), len(self.log + self.notes["all"]), hashlib.sha256(text.encode()).hexdigest()
 
     def read(self, text: str) -> tuple[dict[str, int], list[str], str, int]:
         words = re.findall(r"\w+", text)
@@ -121,7 +123,7 @@ class Large(ringhold.Actor):
 
     def group(self, n: int) -> list[int]:
         for at in range(n):
-            group = self.groups.setdefault(at % 3, [])
+            group: list[int] = self.groups.setdefault(at % 3, [])
             group.append(at)
             self._mark(group)
         return [sum(group) for group in self.groups.values()]
@@ -155,6 +157,47 @@ def test_large_values_give_the_results_of_cpython():
         for key, (name, *arguments) in enumerate(calls):
             got, expected = (getattr(actors[key], name)(*arguments) for actors in (cluster.actors(Large), plain))
             assert got == expected, name
+
+
+def test_a_constant_table_is_written_once(load):
+    source = """
+@ringhold.record
+class Price:
+    name: str
+    cents: int
+PRICES = [Price(f"product {n}", n) for n in range(500)]
+class Till(ringhold.Actor):
+    def total(self, n: int) -> int:
+        return PRICES[n].cents + PRICES[n + 1].cents + sum(len(each.name) for each in PRICES)
+"""
+    assert translate([load(source).Till]).text.count('"product 499"') == 1
+
+
+def test_a_limit_of_growth_names_a_line_of_the_class(load):
+    source = """
+class Page(ringhold.Actor):
+    text: str
+    short: Annotated[str, 8]
+    def repeat(self, times: int) -> str:
+        return "0123456789" * times
+    def keep(self, times: int) -> None:
+        self.text = "0123456789" * times
+    def shorten(self, text: str) -> None:
+        self.short = text
+"""
+    cls = load(source).Page
+    with ringhold.start(actors=[cls], timeout=120) as cluster:
+        page = cluster.actors(cls)[1]
+        for call, argument, line, cause in (
+            (page.repeat, 100_001, 6, "1,000,000 bytes"),
+            (page.keep, 1_700_000, 3, "16 MiB"),
+            (page.shorten, "a\0", 11, "cannot contain NUL"),
+            (page.shorten, "a" * 9, 11, "longer than 8 bytes"),
+        ):
+            with pytest.raises(ringhold.Fault, match=cause) as fault:
+                call(argument)
+            assert fault.value.source_line == line
+        assert (page.text, page.short) == ("", "")
 
 
 @dataclass
@@ -211,3 +254,17 @@ def test_a_shop_keeps_every_line_through_a_kill_a_move_a_deploy_and_a_restore(tm
         restore = [cluster.binary, "cluster", "restore", tmp_path / "backup", "--type", "cart", "--yes"]
         subprocess.run(restore + where, check=True, capture_output=True)
         check(EditedCart, "ab")
+
+
+def test_a_key_must_compare_all_its_fields(load):
+    source = """
+@dataclasses.dataclass(frozen=True)
+class Tag:
+    number: int
+    note: str = dataclasses.field(compare=False)
+class Tags(ringhold.Actor):
+    def count(self, n: int) -> int:
+        return len({Tag(n, "a"), Tag(n, "b")})
+"""
+    with pytest.raises(ringhold.SourceError, match="`Tag` ignores a field in comparisons"):
+        translate([load(source).Tags])

@@ -11,7 +11,8 @@ import re
 import uuid
 import zlib
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, is_dataclass, replace
+from dataclasses import fields as dataclass_fields
 from typing import Any, ClassVar
 
 from .. import _declare
@@ -595,6 +596,10 @@ def _values(of: Type) -> int:
 def check_keys(of: Dict | Set) -> None:
     """Equal keys must be indistinguishable, and must stay as they are."""
     for part in of.key.walk():
+        if is_dataclass(part.python) and not all(each.compare for each in dataclass_fields(part.python)):
+            raise Unsupported(
+                f"`{part}` ignores a field in comparisons, so it cannot be a key: use a tuple of the others"
+            )
         is_mutable = part.python.__hash__ is None
         if is_mutable or part.is_container or part in (FLOAT, DECIMAL) or isinstance(part, Asker | Union):
             what = "a key of a dict" if isinstance(of, Dict) else "an item of a set"

@@ -29,7 +29,7 @@ class _Target(NamedTuple):
     held: list[Value]
     load: Callable[[], Value]
     store: Callable[..., None]
-    place: Place | None = None
+    place: Callable[[], Place] | None = None
 
 
 def annotate(s: Scope, target: ast.expr, annotation: ast.expr, node: ast.expr | None) -> None:
@@ -55,6 +55,11 @@ def annotate(s: Scope, target: ast.expr, annotation: ast.expr, node: ast.expr | 
         of = replace(of, cls=value.type.cls)
     if value and isinstance(of, t.Vector) and isinstance(value.type, t.Deque):
         of = t.Deque(of.item, value.type.size)
+    existing = s.frame.variables.get(target.id)
+    if isinstance(existing, Root) and existing.referent:
+        del s.frame.variables[target.id]
+    if value and value.type == of and target.id not in s.frame.variables and s.refer(target.id, value, assignments=1):
+        return
     is_inferred = t.lacks_size(of)
     variable = s.frame.variables.get(target.id) or s.declare(target.id, of, is_inferred=is_inferred)
     if variable.type != of and not is_inferred:
@@ -205,7 +210,8 @@ def _target(s: Scope, node: ast.Attribute | ast.Subscript) -> _Target:
     base = present(s, base)
     if isinstance(base.type, t.Dict):
         container, key = dicts.named(s, base), s.hold(index, variables=True)
-        return _Target([container], partial(dicts.load, s, container, key), partial(dicts.store, s, container, key))
+        load, store = partial(dicts.load, s, container, key), partial(dicts.store, s, container, key)
+        return _Target([container], load, store, partial(dicts.value_place, s, container, key))
     if isinstance(base.type, t.Entries):
         return _field(s, base, expressions.key_of(base.type, index))
     if issubclass(base.type.python, tuple | str):
@@ -215,14 +221,15 @@ def _target(s: Scope, node: ast.Attribute | ast.Subscript) -> _Target:
     item = Value("", t.NONE, place=sequences.item_place(container, at).then(Step("")))
     # The position is valid only as long as no item moves.
     held = [container] if isinstance(container.type, t.List) else [container, item]
-    return _Target(held, partial(sequences.load, s, container, at), partial(sequences.store, s, container, at))
+    load, store = partial(sequences.load, s, container, at), partial(sequences.store, s, container, at)
+    return _Target(held, load, store, partial(sequences.item_place, container, at))
 
 
 def _attribute(s: Scope, name: str) -> _Target:
     if not (value := s.attribute(name)):
         raise Unsupported(f"cannot assign to `self.{name}`: declare a new attribute as `{name}: int` in the class")
     root = s.roots[f"state.{t.identifier(name)}"]
-    return _Target([], lambda: value, partial(objects.store, s, Place(root)), Place(root))
+    return _Target([], lambda: value, partial(objects.store, s, Place(root)), lambda: Place(root))
 
 
 def _field(s: Scope, record: Value, name: str) -> _Target:
@@ -240,12 +247,12 @@ def _field(s: Scope, record: Value, name: str) -> _Target:
     assert record.place
     value = items_of(s, record)[list(dict(of.fields)).index(name)]
     place = record.place.then(Step(name))
-    return _Target([record], lambda: value, partial(objects.store, s, place), place)
+    return _Target([record], lambda: value, partial(objects.store, s, place), lambda: place)
 
 
 def update(s: Scope, node: ast.AugAssign) -> None:
     if isinstance(name := node.target, ast.Name):
-        place = Place(variable) if isinstance(variable := s.frame.variables.get(name.id), Root) else None
+        place = partial(Place, variable) if isinstance(variable := s.frame.variables.get(name.id), Root) else None
         target = _Target([], partial(s.read, name.id), partial(s.assign, name.id), place)
     else:
         assert not isinstance(node.target, ast.Name)
@@ -255,8 +262,8 @@ def update(s: Scope, node: ast.AugAssign) -> None:
     if not of.is_container or of.python in (tuple, frozenset):
         mark = len(s.writes)
         right = s.then(earlier, partial(s.expr, node.value))
-        if target.place and target.place.type == t.STRING and isinstance(node.op, ast.Add) and not s.writes[mark:]:
-            objects.append_text(s, target.place, texts.variable(s, right))
+        if target.place and earlier[-1].type == t.STRING and isinstance(node.op, ast.Add) and not s.writes[mark:]:
+            objects.append_text(s, target.place(), texts.variable(s, right))
             return
         for each in target.held[:1]:
             # CPython would count a negative index from the new end.

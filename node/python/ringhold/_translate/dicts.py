@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import collections
-import dataclasses
 from dataclasses import replace
 
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import compare, objects, sequences
-from .code import NOTHING, UNKNOWN, Mismatch, Value, operation
-from .places import inner
+from .code import NOTHING, UNKNOWN, Mismatch, Value, operation, temporary
+from .places import Place, inner
 from .scope import Scope
 from .sequences import length
 from .values import (
     Arm,
     add,
+    by_case,
     choose,
     constant,
     constant_items,
@@ -49,8 +49,7 @@ def entry(c: Scope, container: Value, view: str, at: str) -> Value:
     """Returns the key or the value at a position."""
     if container.constant is not UNKNOWN:
         keys = [each.constant for each in constant_items(c, container)]
-        column = constant(c, keys if view == "keys" else list(container.constant.values()))
-        return sequences.load(c, sequences.indexable(c, column), at)
+        return sequences.row(c, keys if view == "keys" else list(container.constant.values()), at)
     if view == "values":
         return sequences.load(c, container, at)
     of = _type(container)
@@ -72,13 +71,14 @@ def position(c: Scope, container: Value, key: Value) -> str:
         return c.let("-1", t.INT).code
     if any(member.python is float for member in key.type.members) and not is_constant:
         raise Mismatch("a key of a dict cannot be a float: write `int(…)`")
-    if not is_constant and of.python is key.type.python is str:
-        assert isinstance(of, t.Text)
-        if key.type != of and not of.grows:
-            key, fits = joined_text(c, [key], of)
-            return _found(c, container, key, f" if {fits.code}")
-    if not is_constant and _takes_all(of, key.type):
-        return _found(c, container, convert(c, key, of))
+    if not is_constant and isinstance(key.type, t.Option) and not isinstance(of, t.Option):
+        missing = constant(c, -1)
+        return by_case(
+            c, key, lambda it: missing if it.type == t.NONE else temporary(position(c, container, it), t.INT)
+        ).code
+    if found_by := _search_key(c, container, key):
+        call = f"{container.atom}.position(&{found_by[0]})"
+        return c.let(f"match {call} {{ Some(item) if {found_by[1]} => item as i64, _ => -1 }}", t.INT).code
     key, found, at = c.hold(key), c.let("-1", t.INT, mutable=True).code, c.temporary()
     with c.block(f"for {at} in 0i64..{length(c, container).atom}"):
         is_equal = compare.equal(c, entry(c, container, "keys", at), key)
@@ -86,9 +86,21 @@ def position(c: Scope, container: Value, key: Value) -> str:
     return found
 
 
-def _found(c: Scope, container: Value, key: Value, guard: str = "") -> str:
-    found = f"{container.atom}.position(&{c.typed(key).code})"
-    return c.let(f"match {found} {{ Some(item){guard} => item as i64, _ => -1 }}", t.INT).code
+def _search_key(c: Scope, container: Value, key: Value) -> tuple[str, str] | None:
+    """Returns a variable with the key in the container's type, and whether it has fitted, if Rust can search for it."""
+    of = _type(container).key
+    if container.constant is not UNKNOWN or of == t.HOLE:
+        return None
+    if _takes_all(of, key.type):
+        return c.typed(convert(c, key, of)).code, "true"
+    if isinstance(of, t.Text) and isinstance(key.type, t.Text):
+        text, fits = joined_text(c, [key], of)
+        return text.code, fits.code
+    if isinstance(of, t.Int) and isinstance(key.type, t.Int):
+        given = c.typed(key).code
+        cast = c.let(f"{given} as {of.name}", of).code
+        return cast, c.let(f"{cast} as {key.type.name} == {given} && ({cast} > 0) == ({given} > 0)", t.BOOL).code
+    return None
 
 
 def _takes_all(of: t.Type, given: t.Type) -> bool:
@@ -102,9 +114,6 @@ def _takes_all(of: t.Type, given: t.Type) -> bool:
             return len(of.items) == len(given.items) and all(map(_takes_all, of.items, given.items))
         case t.Option(held), _:
             return all(member == t.NONE or _takes_all(held, member) for member in given.members)
-        case t.Record(cls), _:
-            fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
-            return of == given and all(it.compare for it in fields) and all(map(_takes_all, of.parts, of.parts))
     return of == given
 
 
@@ -122,6 +131,11 @@ def load(c: Scope, container: Value, key: Value) -> Value:
     at = position(c, container, key)
     c.require(f"{at} >= 0", KeyError, _MISSING)
     return entry(c, container, "values", at)
+
+
+def value_place(c: Scope, container: Value, key: Value) -> Place:
+    """Returns the place of the value of a key that is present."""
+    return sequences.item_place(objects.named(c, container), position(c, container, key))
 
 
 def _changeable(c: Scope, container: Value, key: Value, item: t.Type) -> Value:
@@ -170,21 +184,32 @@ def _get(c: Scope, container: Value, key: Value, default: Value) -> Value:
 def _take(c: Scope, container: Value, at: str, *, is_dropped: bool) -> Value:
     """Removes the entry at a valid position, and returns its value."""
     container, of = objects.named(c, container), _type(container)
-    item = c.let(sequences.raw(container, at).code, of.item) if isinstance(of, t.Dict) else NOTHING
+    item = temporary(c.temporary(), of.item) if isinstance(of, t.Dict) else NOTHING
     key = entry(c, container, "keys", at).code
-    is_stored = objects.move(c, container, lambda code: c.emit(f"{code}.remove(&{key});"), at=at, is_dropped=is_dropped)
-    return objects.removed(c, container, item, is_stored)
+
+    def remove(code: str) -> None:
+        removed = f"match {code}.remove(&{key}) {{ Some(item) => item, None => unreachable!() }}"
+        c.emit(f"let {item.code}: {of.item.rust} = {removed};" if item.code else f"{code}.remove(&{key});")
+
+    return objects.removed(c, container, item, objects.move(c, container, remove, at=at, is_dropped=is_dropped))
 
 
 def pop(c: Scope, container: Value, key: Value, default: Value | None, *, is_dropped: bool) -> Value:
     """Without a default, a missing key raises."""
-    default, at = default and c.hold(default), position(c, container, key)
+    default, of = default and c.hold(default), _type(container)
+    # No variable is linked to a plain value, so its position is not needed.
+    if default is None and isinstance(of, t.Dict) and not c.is_object(of.item) and _takes_all(of.key, key.type):
+        wanted, found = c.typed(convert(c, key, of.key)).code, c.temporary()
+        objects.move(c, objects.named(c, container), lambda code: c.emit(f"let {found} = {code}.remove(&{wanted});"))
+        c.require(f"{found}.is_some()", KeyError, _MISSING)
+        return c.let(f"match {found} {{ Some(item) => item, None => unreachable!() }}", of.item)
+    at = position(c, container, key)
     if default is None:
-        c.require(f"{at} >= 0", KeyError, _MISSING if isinstance(container.type, t.Dict) else "it is not in the set")
+        c.require(f"{at} >= 0", KeyError, _MISSING if isinstance(of, t.Dict) else "it is not in the set")
         return _take(c, container, at, is_dropped=is_dropped)
     with c.aside() as lines, c.maybe():
-        found = _take(c, container, at, is_dropped=is_dropped)
-    arms: list[Arm] = [(f"if {at} >= 0", lines, found), ("else", [], default)]
+        found_item = _take(c, container, at, is_dropped=is_dropped)
+    arms: list[Arm] = [(f"if {at} >= 0", lines, found_item), ("else", [], default)]
     return choose(c, [(head, its, NOTHING) for head, its, _ in arms] if is_dropped else arms, None)
 
 

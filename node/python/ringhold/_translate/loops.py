@@ -209,6 +209,8 @@ def of_value(s: Scope, value: Value) -> Source:
             return Source(
                 constant(s, len(items)), partial(_one_of, s, items), len(items), is_reversible=True, named=items
             )
+    if rows := sequences.table(s, value):
+        return Source(constant(s, len(rows)), lambda at: sequences.row(s, rows, at.atom), len(rows), is_reversible=True)
     container = sequences.indexable(s, value)
     of = sequences.type_of(container)
     count = s.hold(sequences.length(s, container))

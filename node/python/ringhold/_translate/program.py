@@ -430,6 +430,9 @@ class Module:
             head += [] if each.timer or each.asked else _about(each.message.signature.function)
             head.append(declarations.variant(each.name, each.fields, each.defaults))
         head += ["}", "", *declarations.enum("Reply", self.replies), ""]
+        # A state that is too large is reported at the line of `handle`.
+        first = location_of(variants[0].message.signature.function)
+        head.append(f"//@ line {(find_member(self.cls) or first).line}")
         head += ["pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {", "match message {"]
         head += [*(line for each in variants for line in self._arm(each)), "}", "}"]
         bodies = [line for function in self.used() for line in _marked(function)]
@@ -456,7 +459,7 @@ class Module:
                     effects.reply(c, result, variant.asked.actor, temporary(names[-1], variant.fields[-1][1]))
                 else:
                     effects.reply(c, result, self.actor, None, variant.message)
-        return [line.text for line in c.lines]
+        return [f"//@ line {c.location.line}", *(line.text for line in c.lines)]
 
 
 def _check_default(name: str, of: t.Type, default: object) -> None:

@@ -30,7 +30,11 @@ if TYPE_CHECKING:
 def stored_names(node: ast.AST) -> Iterator[str]:
     if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
         yield node.id
-    elif not isinstance(node, ast.comprehension):
+    elif isinstance(node, ast.comprehension):
+        # Its target is private, but a `:=` in a condition assigns to a variable of the function.
+        for test in node.ifs:
+            yield from stored_names(test)
+    else:
         if isinstance(node, ast.MatchAs | ast.ExceptHandler) and node.name:
             yield node.name
         for child in ast.iter_child_nodes(node):

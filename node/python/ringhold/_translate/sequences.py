@@ -5,12 +5,14 @@ from __future__ import annotations
 import collections
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
 
+from .._schema import hints
 from .._schema import types as t
 from .._schema.source import Unsupported
 from . import inference, objects
 from .code import NOTHING, UNKNOWN, Code, Mismatch, Value, exception_cause, loaded, operation, temporary
-from .places import ITEM, Place, Step, inside
+from .places import ITEM, SOMEWHERE, Place, Step, inside
 from .values import (
     add,
     as_tuple,
@@ -21,6 +23,7 @@ from .values import (
     integer,
     items_of,
     make_list,
+    make_record,
     make_tuple,
     present,
     variable_type,
@@ -104,8 +107,32 @@ def subscript(c: Code, value: Value, index: Value) -> Value:
         if not -len(value.type.items) <= index.constant < len(value.type.items):
             raise Unsupported(f"the index {index.constant} is out of range: there are {len(value.type.items)} items")
         return items_of(c, value)[index.constant]
+    if rows := table(c, value):
+        return row(c, rows, position(c, Value("", t.List(t.INT, len(rows))), index))
     container = indexable(c, value)
     return load(c, container, position(c, container, index))
+
+
+def table(c: Code, value: Value) -> list[Any]:
+    """Returns the items of a constant sequence if `row` must read them, because no constant of Rust can grow."""
+    rows = list(value.constant) if type(value.constant) in (list, tuple) else []
+    return rows if _are_columns(rows) and any(part.has_growing_parts for part in value.type.parts) else []
+
+
+def _are_columns(rows: list[Any]) -> bool:
+    """Returns whether these are records of one class, or tuples of one length."""
+    shapes = {len(each) if type(each) is tuple else type(each) for each in rows}
+    return len(shapes) == 1 and (type(rows[0]) is tuple or hints.is_record(type(rows[0])))
+
+
+def row(c: Code, rows: list[Any], at: str) -> Value:
+    """Returns an item of a constant list. A record that grows is put together from a table for each field."""
+    if not table(c, whole := constant(c, rows)):
+        return load(c, indexable(c, whole), at)
+    if isinstance(of := constant(c, rows[0]).type, t.Record):
+        fields = [convert(c, row(c, [getattr(each, name) for each in rows], at), ty) for name, ty in of.fields]
+        return replace(c.let(make_record(of, fields).code, of), sources=(SOMEWHERE,) * c.is_object(of))
+    return make_tuple([row(c, list(column), at) for column in zip(*rows, strict=True)])
 
 
 def raw(container: Value, at: str) -> Value:

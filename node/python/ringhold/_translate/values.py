@@ -356,8 +356,12 @@ def _converted(c: Code, value: Value, want: t.Type) -> Value:
             if want.grows:
                 return postfix("String::from({})", want, c.typed(value))
             text, fits = joined_text(c, [value], want)
+            if of.grows:
+                c.check(f"{value.atom}.len() <= {size}", want.overflow)
             if size < of.size:
-                c.check(fits.code, want.overflow)
+                c.check(
+                    fits.code, "ValueError: text with a declared size cannot contain NUL" if of.grows else want.overflow
+                )
             return text
         case t.Asker(reply) if isinstance(of, t.Asker) and set(reply.members) <= set(of.reply.members):
             return value.retyped(want)
