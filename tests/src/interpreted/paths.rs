@@ -13,9 +13,10 @@ use ringhold_actor::hlc::Hlc;
 use ringhold_actor::id::{ActorId, Key, SHARDS};
 use ringhold_actor::message::{Header, Kind};
 use ringhold_actor::outbox::{AWAY, Owners, shard_of};
+use ringhold_actor::registry::Registry;
 use ringhold_kernels::bell::{Bell, NoBell};
 use ringhold_kernels::checkpoint;
-use ringhold_kernels::gpu::budget::ring_pairs;
+use ringhold_kernels::gpu::budget::{self, ring_pairs};
 use ringhold_kernels::link::Link;
 use ringhold_kernels::ring_kernel::relaunch::LAUNCH_TIME;
 use ringhold_kernels::ring_kernel::{self, Plan, THREADS_MIN};
@@ -25,6 +26,7 @@ use serde::Serialize;
 
 use super::players::{self, ping, player};
 use super::{ARCHITECTURE, Launched};
+use crate::carts;
 use crate::differential::nvrtc::Nvrtc;
 use crate::machine_code::{Assembled, stall_counts};
 
@@ -184,6 +186,7 @@ const ASKS: u64 = 200;
 /// For each worker, the number of actors that talk to each other, and of messages that are always in flight among them.
 const CROWD: u32 = 512;
 const TOKENS: u32 = 256;
+const CARTS: u32 = 128;
 /// A worker's share of a million actors, among 123 workers.
 const SWEPT: usize = 8_130;
 
@@ -217,18 +220,20 @@ struct Kernel {
 }
 
 impl Kernel {
-    fn new(workers: u32, returns: bool) -> Result<Kernel, String> {
-        let registry = players::registry().map_err(|e| e.to_string())?;
+    fn new(registry: &Registry, slot_bytes: u32, workers: u32, returns: bool) -> Result<Kernel, String> {
         let types = registry.types().len() as u32;
+        let usual = Shape::default();
         let shape = Shape {
             workers,
             types,
+            slot_bytes,
+            inbox_slots: budget::inbox_slots(usual.inbox_slots, slot_bytes, usual.batch),
             ring_pairs: ring_pairs(workers),
             framing: Framing::Flits as u32,
-            ..Shape::default()
+            ..usual
         };
-        let plan = Plan::divide(MEMORY_BYTES_A_WORKER * u64::from(workers), THREADS_MIN, &registry, &shape);
-        let source = ring_kernel::source(&registry, &shape, &Plan { returns, ..plan }).map_err(|e| e.to_string())?;
+        let plan = Plan::divide(MEMORY_BYTES_A_WORKER * u64::from(workers), THREADS_MIN, registry, &shape);
+        let source = ring_kernel::source(registry, &shape, &Plan { returns, ..plan }).map_err(|e| e.to_string())?;
         let ptx = Nvrtc::find().ok_or("there is no NVRTC")?.ptx(&source, ARCHITECTURE)?;
         let mut module = Module::read(&String::from_utf8_lossy(&ptx))?;
         module.calibrate(stall_counts(&Assembled::new(&ptx, ARCHITECTURE)?.instructions()?));
@@ -465,7 +470,8 @@ fn relaunch(kernel: &Kernel, one: u64, pass: impl Fn(u32) -> player::Message, ho
 /// # Errors
 /// If there is no NVRTC, or the kernel misbehaves.
 pub fn all(workers: u32, returns: bool, rounds: u64) -> Result<Paths, String> {
-    let kernel = Kernel::new(workers, returns)?;
+    let registry = players::registry().map_err(|e| e.to_string())?;
+    let kernel = Kernel::new(&registry, Shape::default().slot_bytes, workers, returns)?;
     let mut bench = Bench::new(&kernel, false, LAUNCH_TIME)?;
     let keys_of = |worker: u32| keys(workers, move |owner| owner == worker);
     let [one, other, there] = [(FIRST, 0), (FIRST, 1), (SECOND, 0)]
@@ -530,4 +536,38 @@ pub fn all(workers: u32, returns: bool, rounds: u64) -> Result<Paths, String> {
         costs.push((RELAUNCH, relaunch(&kernel, one, pass_to(other), costs[0].1.predicted_ns)?));
     }
     Ok(Paths { costs, source: kernel.source })
+}
+
+/// Measures an update of a cart with three lines: alone, and among `CARTS` carts of one worker.
+///
+/// # Errors
+/// As [`all`].
+pub fn of_cart(cart @ (.., slot_bytes): carts::Cart, workers: u32) -> Result<Paths, String> {
+    let registry = carts::registry(cart)?;
+    let (kernel, of) = (Kernel::new(&registry, slot_bytes, workers, false)?, &registry.types()[0]);
+    let mut bench = Bench::new(&kernel, false, LAUNCH_TIME)?;
+    let owned: Vec<u64> = keys(workers, |owner| owner == FIRST).take(CARTS as usize).collect();
+    let tells = carts::SKUS.iter().map(|sku| carts::add(of, sku, 250)).collect::<Result<Vec<_>, _>>()?;
+    let ask = carts::add(of, carts::SKUS[1], 0)?;
+    let push = |bench: &mut Bench, kind, key, payload: &[u8]| {
+        let from = ActorId::new(Default::default(), Key(1));
+        let header = Header::new(kind, ActorId::new(of.type_id, Key(key)), from, payload.len(), Hlc(0));
+        bench.link.push(&header, payload).map_err(|refused| format!("{refused:?}"))
+    };
+    let update = |bench: &mut Bench, count: u32| {
+        for number in 0..count as usize {
+            push(bench, Kind::Tell, owned[number % owned.len()], &tells[number / owned.len() % tells.len()])?;
+        }
+        push(bench, Kind::Ask, owned[0], &ask)
+    };
+    // The carts get their lines one at a time, so that no thread waits for the lock of the chunks.
+    for (key, sku) in owned.iter().flat_map(|key| carts::SKUS.map(|sku| (*key, sku))) {
+        bench.time(&[], 1, |bench| push(bench, Kind::Ask, key, &carts::add(of, sku, 0)?))?;
+    }
+    let alone = bench.time(&[FIRST], 1, |bench| update(bench, 0))?.more_than(&Span::default(), 1);
+    let among_many = bench.each(&[FIRST], (3 * CARTS, 9 * CARTS), 1, update)?;
+    match bench.link.read().iter().map(|reading| reading.faults).sum::<u64>() {
+        0 => Ok(Paths { costs: vec![("ask from the host", alone), (AMONG_MANY, among_many)], source: kernel.source }),
+        faults => Err(format!("{faults} messages have faulted")),
+    }
 }

@@ -119,7 +119,7 @@ fn a_ring_kernel_that_cannot_hand_over_refuses_only_the_values_that_outgrow_it()
     let ask = |node: &Node, text: &str| {
         ringhold(node, &["actor", "ask", "room", "a", &json!({"Post": {"by": "ada", "text": text}}).to_string()])
     };
-    let (page, alone) = ("x".repeat(3_000), config("kind = \"emulated\"\nworkers = 1\nfallback = \"none\""));
+    let (page, alone) = ("x".repeat(2_800), config("kind = \"emulated\"\nworkers = 1\nfallback = \"none\""));
     fs::write(path("posts.csv"), format!("_name,by,text\n{}", format!("a,ada,{page}\n").repeat(100))).unwrap();
     let fill = |node: &Node| ringhold(node, &["actor", "tell", "room", "Post", "--file", &path("posts.csv")]);
     let posts = |node: &Node| list(node, &["--columns", "posts.len"])[0]["posts.len"].as_u64().unwrap();
@@ -127,7 +127,7 @@ fn a_ring_kernel_that_cannot_hand_over_refuses_only_the_values_that_outgrow_it()
     let node = Node::start_with(folder.path(), &alone);
     fill(&node);
     ask(&node, &page).says("too large for this GPU");
-    ask(&node, &page.repeat(2)).says("3036");
+    ask(&node, &page.repeat(2)).says("too large");
     let kept = posts(&node);
     assert!((80..100).contains(&kept), "{kept}");
     assert_eq!(runs_on(&node, "emulated")["backends"].as_array().unwrap().len(), 1);

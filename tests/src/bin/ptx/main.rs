@@ -10,6 +10,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use ringhold_node::device::{cuda, host};
+use ringhold_tests::carts::CARTS;
 use ringhold_tests::differential::nvrtc::{self, Nvrtc};
 use ringhold_tests::interpreted::{driver, paths, seeds};
 use ringhold_tests::machine_code;
@@ -30,6 +31,9 @@ struct Arguments {
     /// Measures the kernel that returns instead, and fails if it loses more than 5 % of any throughput of the endless kernel
     #[arg(long)]
     shared: bool,
+    /// Only predicts the times of a shopping cart that grows, and of one with declared capacities
+    #[arg(long, conflicts_with_all = ["shared", "json", "plant"])]
+    carts: bool,
     /// Lists this many of the most expensive C++ lines for each path
     #[arg(long, default_value_t = 0)]
     lines: usize,
@@ -60,6 +64,19 @@ fn measure(workers: u32, shared: bool) -> Result<(paths::Paths, Losses), String>
     Ok((paths, losses))
 }
 
+fn predict_carts(workers: u32, lines: usize) -> ExitCode {
+    for cart @ (name, ..) in CARTS {
+        match paths::of_cart(cart, workers) {
+            Ok(paths) => println!("{name} carts\n{}", paths.table(lines)),
+            Err(why) => {
+                eprintln!("{name} carts: {why}");
+                return ExitCode::FAILURE;
+            }
+        }
+    }
+    ExitCode::SUCCESS
+}
+
 /// The roles in which a node starts this program, and the commands that use a GPU.
 const ROLES: [&str; 4] = [host::ROLE, cuda::PROBE, "demo", "gpu-check"];
 
@@ -75,7 +92,7 @@ fn main() -> ExitCode {
         ringhold::shipped::register(&mut registry).expect("the shipped types have distinct names");
         return ringhold::cli::main(registry);
     }
-    let Arguments { seeds, plant, workers, shared, lines, json } = Arguments::parse();
+    let Arguments { seeds, plant, workers, shared, carts, lines, json } = Arguments::parse();
     if Nvrtc::look().is_none() {
         eprintln!("there is no NVRTC, which compiles the kernels: {}", nvrtc::HOW_TO_GET_IT);
         return ExitCode::from(2);
@@ -83,6 +100,9 @@ fn main() -> ExitCode {
     if !machine_code::has_tools() {
         eprintln!("cannot predict times without ptxas and nvdisasm: {}", machine_code::HOW_TO_GET_THEM);
         return ExitCode::from(2);
+    }
+    if carts {
+        return predict_carts(workers, lines);
     }
     // The reason for a seed's failure is printed below.
     let hook = std::panic::take_hook();

@@ -79,7 +79,7 @@ pub mod store {
         for step in 0..state.seen.len() as u32 {
             let at = step * 97 % state.seen.len() as u32;
             let n = state.seen.get(at).copied().unwrap_or(0);
-            assert!(state.seen.position(&n) == Some(at) && state.seen.position(&(n + 300)).is_none());
+            assert!(state.seen.position(&n).unwrap_or(u32::MAX) == at && state.seen.position(&(n + 300)).is_none());
         }
         for (key, item) in state.items.iter() {
             assert!(state.items.contains_key(key) && item.name.starts_with(*key));

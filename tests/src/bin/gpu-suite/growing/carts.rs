@@ -5,46 +5,19 @@ use std::time::Instant;
 use ringhold::gpu_check::device::Device;
 use ringhold::gpu_check::figure::{Figure, Measured, RATES};
 use ringhold::gpu_check::kernel::{Kernel, Sizes};
-use ringhold::gpu_check::{Failed, expect, failed};
+use ringhold::gpu_check::{expect, failed};
 use ringhold_actor::id::{ActorId, Key};
 use ringhold_actor::json::{self, TypeNames};
 use ringhold_actor::message::Kind;
-use ringhold_actor::registry::{ActorType, Registry};
-use ringhold_actor::schema::packed::payload;
+use ringhold_actor::registry::ActorType;
 use ringhold_kernels::ring_kernel::THREADS_MIN;
+use ringhold_tests::carts::{CARTS, SKUS, add, registry};
 use serde_json::json;
 
 use crate::Suite;
 
-/// A cart's name, the types of its text and its lines, and the size of the slots that a node chooses for it.
-type Cart = (&'static str, &'static str, &'static str, u32);
-const CARTS: [Cart; 2] =
-    [("growing", "String", "Dict<String, Line>", 4_096), ("declared", "Text<32>", "Map<Text<32>, Line, 64>", 256)];
-const SKUS: [&str; 3] = ["tea-green-250", "mug-blue", "spoon-steel-small"];
 const ROUNDS: u64 = 9;
 const ASKS: u64 = 2_000;
-
-fn registry((name, text, lines, _): Cart) -> Result<Registry, Failed> {
-    let module = format!(
-        "#[ringhold::actor] pub mod {name} {{
-                pub struct Line {{ pub count: u64, pub cents: u64 }}
-                pub struct State {{ pub lines: {lines} }}
-                pub enum Message {{ Add {{ sku: {text}, cents: u64 }} }}
-                pub enum Reply {{ Count {{ count: u64 }} }}
-                pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {{
-                    let Message::Add {{ sku, cents }} = message;
-                    let count = state.lines.get(&sku).map_or(1, |line| line.count + 1);
-                    let _ = state.lines.insert(sku, Line {{ count, cents }});
-                    if cents == 0 {{ ctx.reply(Reply::Count {{ count }}); }}
-                }}
-            }}"
-    );
-    let (_, program) = ringhold_source::compile(&module).map_err(|why| format!("{why:?}"))?;
-    let mut registry = Registry::new();
-    // SAFETY: this process has compiled it.
-    unsafe { program.register(&mut registry) }.map_err(failed)?;
-    Ok(registry)
-}
 
 pub fn measure(suite: &Suite) -> Measured {
     let mut figures = Vec::new();
@@ -60,24 +33,19 @@ pub fn measure(suite: &Suite) -> Measured {
 }
 
 fn measure_type(kernel: &Kernel, of: &ActorType, carts: u64) -> Measured {
-    let add = |sku: &str, cents: u64| {
-        let plain =
-            json::to_bytes(&of.schema.message, &json!({"Add": {"sku": sku, "cents": cents}}), &TypeNames::default());
-        plain.map(|plain| payload::packed(&of.schema.message, plain)).map_err(failed)
-    };
     let cart = |key| ActorId::new(of.type_id, Key(key));
     let mut device = Device::start(kernel)?;
     device.quiet()?;
     let (empty_bytes, mut rates) = (device.sum(|r| r.table_bytes), Vec::new());
     for sku in SKUS.iter().cycle().take(SKUS.len() * (1 + ROUNDS as usize / SKUS.len())) {
-        let (message, began) = (add(sku, 250)?, Instant::now());
+        let (message, began) = (add(of, sku, 250)?, Instant::now());
         (0..carts).try_for_each(|key| device.push(Kind::Tell, cart(key), 0, &message))?;
         device.quiet()?;
         rates.push(carts as f64 / began.elapsed().as_secs_f64());
     }
     let bytes = (device.sum(|r| r.table_bytes) - empty_bytes) as f64 / carts as f64;
 
-    let (message, mut times) = (add(SKUS[1], 0)?, Vec::new());
+    let (message, mut times) = (add(of, SKUS[1], 0)?, Vec::new());
     let count = json!({"Count": {"count": 2 + ROUNDS / SKUS.len() as u64}});
     let expected = json::to_bytes(&of.schema.reply, &count, &TypeNames::default()).map_err(failed)?;
     for key in 0..ASKS {
