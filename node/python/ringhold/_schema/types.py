@@ -318,7 +318,7 @@ def is_declared_record(of: Type) -> bool:
 
 
 def lacks_size(of: Type) -> bool:
-    """Returns whether an annotation leaves a size open. Those in records are part of the record."""
+    """Returns whether an annotation leaves a size open. The fields of records do not count."""
     return of.grows or (not is_declared_record(of) and any(map(lacks_size, of.parts)))
 
 

@@ -167,7 +167,7 @@ def _character_at(c: Scope, text: Value, offset: Value) -> Value:
 
 
 def characters(c: Scope, text: Value) -> Callable[[str], Value]:
-    """Returns a function that reads the character at a position. In long text, it goes on from the previous one."""
+    """Returns a function that reads the character at a position. A `String` is searched from the last position."""
     if not text.type.grows:
         return lambda at: _character(c, text, at)
     position, offset = (c.let("0", t.INT, mutable=True) for _ in range(2))
