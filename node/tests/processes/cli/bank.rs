@@ -43,12 +43,15 @@ pub mod account {
         Refused { short_by: i64 },
     }
 
+    //@ line 23
     pub fn handle(state: &mut State, message: Message, ctx: &mut Context) {
         match message {
+            //@ line 30
             Message::Deposit { cents: cents } => {
                 let t1: i64 = run_deposit(state, ctx, cents);
                 ctx.reply(Reply::Int { value: t1 });
             }
+            //@ line 34
             Message::Pay { to: to, cents: cents, delay: delay } => {
                 let t1: IntOrRefused = run_pay(state, ctx, to, cents, delay);
                 match t1 {
