@@ -42,6 +42,8 @@ class Board(ringhold.Actor):
         return self.forward(Board, "other").echo(name)
     def echo(self, name: Name) -> Name:
         return name
+    def count(self, numbers: Numbers) -> Numbers:
+        return numbers
     def summary(self) -> dict:
         return {{"title": self.title, "order": self.order}}
 """
@@ -94,6 +96,8 @@ def test_arguments_and_results_arrive_whole_or_are_refused(load):
         boards = cluster.actors(module.Board)
         assert boards["a"].idempotent("once").echo(page) == boards["a"].idempotent("once").echo(page) == page
         assert list(boards.ask_many(["a", "b"], "echo", name=[page, ""])) == [page, ""]
+        assert list(boards.ask_many(["a", "b"], "count", numbers=[[1], []])) == [[1], []]
+        assert list(boards.ask_many(["a", "b"], "count", numbers=[1, 2])) == [[1, 2]] * 2
         with pytest.raises(ringhold.Error) as refused:
             boards["a"].later("x" * 1_000_001)
         assert refused.value.code == "too_large" and not boards["a"].closing.is_set()

@@ -142,6 +142,14 @@ fn a_ring_kernel_that_cannot_hand_over_refuses_only_the_values_that_outgrow_it()
     assert_ne!(run(folder.path(), &start).says("for a state: give the device a CPU `fallback`").code, 0);
     let node = Node::start_with(folder.path(), &config("kind = \"emulated\"\nworkers = 1"));
     assert_eq!(posts(&node), kept + 100);
+    node.kill();
+
+    let fresh = scratch();
+    let node =
+        Node::start_with(fresh.path(), &config("kind = \"emulated\"\nworkers = 1\n[checkpoints]\nenabled = \"off\""));
+    fill(&node);
+    ask(&node, &page).says("too large for this GPU");
+    runs_on(&node, "emulated");
 }
 
 /// Returns the status of the first device, once it runs on this backend and no trial is due.
